@@ -1,7 +1,7 @@
 //! Compiles the static `pause` and `echo` binaries that `trireme` embeds as container images.
 //!
-//! Stable cargo cannot depend on another package's binary, and static linking needs different flags from the rest of the build,
-//! so this runs a second cargo with its own target directory.
+//! Stable cargo cannot depend on another package's binary, and static linking needs different flags from the rest of
+//! the build, so this runs a second cargo with its own target directory.
 
 use std::{env, error::Error, path::PathBuf, process::Command};
 

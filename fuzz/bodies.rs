@@ -1,9 +1,9 @@
 //! The fuzz target bodies. Each must accept arbitrary bytes without panicking or hanging.
 //!
 //! The `cargo fuzz` binaries call them, and so does an API server test that runs in CI
-//! (`services/apiserver/tests/fuzzed.rs`). Add any input that made one fail to `seeds/`.
+//! (`services/apiserver/tests/fuzz_smoke.rs`). Add any input that made one fail to `seeds/`.
 
-#![allow(dead_code, reason = "each program of cargo fuzz feeds one of them")]
+#![allow(dead_code, reason = "each fuzz target calls only one of them")]
 
 use std::collections::HashSet;
 use std::sync::{Arc, LazyLock};
@@ -16,15 +16,15 @@ use trireme_cel::{Env, Meter, Type, from_json, limit, to_json};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::codec::{self, Format, protobuf};
 use trireme_machinery::gvk::split_api_version;
-use trireme_machinery::ownership::{Author, OneVersion, Refusal, Set, Version};
+use trireme_machinery::ownership::{ApplyError, Author, OneVersion, Set, Version};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 use trireme_machinery::{fields, labels, meta, shard};
 
 /// The Pod that patches are applied to.
 static POD: LazyLock<Value> = LazyLock::new(|| {
-    let (kind, pod) = decoded(pods(), include_bytes!("seeds/json/pod"), "application/json").unwrap();
-    stored(&kind, pod).unwrap()
+    let (kind, pod) = decode(pods(), include_bytes!("seeds/json/pod"), "application/json").unwrap();
+    prepare_for_storage(&kind, pod).unwrap()
 });
 
 fn pods() -> Arc<Kind> {
@@ -44,7 +44,7 @@ fn request(verb: &str, kind: &Kind, body: &[u8], content_type: &str) -> (Context
 }
 
 /// Decodes a request body as the API server does. Any error must be a client error.
-fn decoded(kind: Arc<Kind>, body: &[u8], content_type: &str) -> Option<(Arc<Kind>, Value)> {
+fn decode(kind: Arc<Kind>, body: &[u8], content_type: &str) -> Option<(Arc<Kind>, Value)> {
     let (context, request) = request("create", &kind, body, content_type);
     match decode_body(&context, &kind, &request) {
         Ok(object) => Some((kind, object)),
@@ -56,7 +56,7 @@ fn decoded(kind: Arc<Kind>, body: &[u8], content_type: &str) -> Option<(Arc<Kind
 }
 
 /// The object as it would be stored, or the validation error.
-fn stored(kind: &Kind, mut object: Value) -> Result<Value, Status> {
+fn prepare_for_storage(kind: &Kind, mut object: Value) -> Result<Value, Status> {
     if kind.namespaced && meta::namespace(&object).is_empty() {
         meta::set_namespace(&mut object, "n");
     }
@@ -67,45 +67,45 @@ fn stored(kind: &Kind, mut object: Value) -> Result<Value, Status> {
     if !errors.is_empty() {
         return Err(kind.invalid(meta::name(&object), errors));
     }
-    kind.settle_stored(&mut object);
+    kind.normalize_for_storage(&mut object);
     kind.selectable_fields(&object);
     kind.cells(&object, Timestamp::UNIX_EPOCH);
     Ok(object)
 }
 
 fn create(kind: Option<Arc<Kind>>, body: &[u8], content_type: &str) {
-    let Some((kind, object)) = decoded(kind.unwrap_or_else(pods), body, content_type) else { return };
-    let Ok(object) = stored(&kind, object) else { return };
+    let Some((kind, object)) = decode(kind.unwrap_or_else(pods), body, content_type) else { return };
+    let Ok(object) = prepare_for_storage(&kind, object) else { return };
     if kind.kind == "CustomResourceDefinition" {
-        let mut settled = object.clone();
-        settled["status"]["acceptedNames"] = object["spec"]["names"].clone();
-        trireme_machinery::conditions::set(&mut settled, "Established", true, "", "", "");
-        let _ = trireme_kinds::custom::define(&settled);
+        let mut established = object.clone();
+        established["status"]["acceptedNames"] = object["spec"]["names"].clone();
+        trireme_machinery::conditions::set(&mut established, "Established", true, "", "", "");
+        let _ = trireme_kinds::custom::define(&established);
     }
     // Every stored object must be decodable.
     let read = kind.decode(object.clone(), Strictness::Report);
     assert_eq!(read.map(|(_, unknown)| unknown), Ok(Vec::new()), "{object}");
 }
 
-fn text(format: Format, body: &[u8], content_type: &str) {
+fn create_from_text(format: Format, body: &[u8], content_type: &str) {
     let value = codec::parse(format, body).map(|parsed| parsed.value).unwrap_or_default();
     create(kind(meta::api_version(&value), meta::kind(&value)), body, content_type);
 }
 
 /// A JSON request body.
 pub(crate) fn json(data: &[u8]) {
-    text(Format::Json, data, "application/json");
+    create_from_text(Format::Json, data, "application/json");
 }
 
 /// A YAML request body.
 pub(crate) fn yaml(data: &[u8]) {
-    text(Format::Yaml, data, "application/yaml");
+    create_from_text(Format::Yaml, data, "application/yaml");
 }
 
 /// A protobuf request body.
 pub(crate) fn protobuf(data: &[u8]) {
-    let named = protobuf::open(data).ok().and_then(|unknown| kind(&unknown.api_version, &unknown.kind));
-    create(named, data, "application/vnd.kubernetes.protobuf");
+    let kind = protobuf::decode_envelope(data).ok().and_then(|unknown| kind(&unknown.api_version, &unknown.kind));
+    create(kind, data, "application/vnd.kubernetes.protobuf");
 }
 
 fn patch(data: &[u8], content_type: &str) {
@@ -140,18 +140,18 @@ fn author(manager: &str) -> Author<'_> {
     Author { version: &VERSION, manager, subresource: "", now: Timestamp::UNIX_EPOCH }
 }
 
-fn applied_to(live: &Value, config: &Value, force: bool) -> Result<Value, Refusal> {
+fn apply_config(live: &Value, config: &Value, force: bool) -> Result<Value, ApplyError> {
     block_on(author("fuzz").apply(&OneVersion, live, config, force))
 }
 
 /// A configuration for server-side apply.
 pub(crate) fn apply(data: &[u8]) {
     let Ok(parsed) = codec::parse(Format::Yaml, data) else { return };
-    let applied = applied_to(&POD, &parsed.value, true);
+    let applied = apply_config(&POD, &parsed.value, true);
     // Apply is idempotent.
     if let Ok(applied) = applied {
-        let again = applied_to(&applied, &parsed.value, false);
-        assert_eq!(again.as_ref(), Ok(&applied));
+        let reapplied = apply_config(&applied, &parsed.value, false);
+        assert_eq!(reapplied.as_ref(), Ok(&applied));
     }
 }
 
@@ -170,7 +170,7 @@ pub(crate) fn field_paths(data: &[u8]) {
     new["spec"]["containers"][0]["image"] = json!("new");
     block_on(author("third").update(&OneVersion, &old, &mut new));
     let config = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "labels": {"a": "c"}}});
-    let _ = applied_to(&new, &config, false);
+    let _ = apply_config(&new, &config, false);
 }
 
 /// Label, field and shard selectors. A printed selector must parse to the same value.
@@ -180,7 +180,8 @@ pub(crate) fn selectors(data: &[u8]) {
         assert_eq!(labels::Selector::parse(&selector.to_string()), Ok(selector));
     }
     if let Ok(selector) = fields::Selector::parse(&text) {
-        // Terms are sorted as they were written, and `==` is printed as `=`: their order may change, as it does upstream.
+        // Terms are sorted as they were written, and `==` is printed as `=`: their order may change, as it does
+        // upstream.
         let terms = |selector: fields::Selector| selector.requirements().iter().cloned().collect::<HashSet<_>>();
         assert_eq!(fields::Selector::parse(&selector.to_string()).map(terms), Ok(terms(selector)));
     }

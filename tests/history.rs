@@ -26,25 +26,25 @@ use trireme_testkit::poll;
 
 const NAMESPACE: &str = "default";
 const LABEL: &str = "history=yes";
-/// How far the watcher may lag.
-const LONG: Duration = Duration::from_secs(60);
+/// How long to wait for writers and the watcher to make progress.
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The longest that the API server may be unavailable under any fault.
-const OUTAGE: Duration = Duration::from_secs(300);
+const MAX_OUTAGE: Duration = Duration::from_secs(300);
 
 /// The outcome of a write, as its writer saw it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum WriteOutcome {
     /// Acknowledged at this resourceVersion, with this counter.
-    Done { version: u64, counter: u64 },
+    Acknowledged { version: u64, counter: u64 },
     /// Deleted. The response to a deletion does not include its revision.
     Deleted,
     /// The outcome is unknown.
     Unknown,
 }
 
-/// What the watcher saw.
+/// An event that the watcher received.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Seen {
+struct ObservedEvent {
     version: u64,
     name: String,
     counter: Option<u64>,
@@ -54,7 +54,7 @@ struct Seen {
 pub struct History {
     stop: Arc<AtomicBool>,
     outcomes: Arc<Mutex<BTreeMap<String, Vec<WriteOutcome>>>>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<ObservedEvent>>>,
     runtime: tokio::runtime::Runtime,
     client: Client,
     tasks: Vec<tokio::task::JoinHandle<anyhow::Result<()>>>,
@@ -67,7 +67,7 @@ impl History {
     /// The API server does not respond.
     pub fn start(kubeconfig: &std::path::Path, writers: usize) -> anyhow::Result<Self> {
         // Installing it a second time fails harmlessly.
-        let _installed_before = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = rustls::crypto::ring::default_provider().install_default();
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
         let client = runtime.block_on(client(kubeconfig))?;
         let mut history = Self {
@@ -94,31 +94,31 @@ impl History {
     /// How many writes were acknowledged so far.
     #[must_use]
     pub fn acknowledged(&self) -> usize {
-        self.outcomes.lock().unwrap().values().flatten().filter(|t| **t != WriteOutcome::Unknown).count()
+        self.outcomes.lock().unwrap().values().flatten().filter(|outcome| **outcome != WriteOutcome::Unknown).count()
     }
 
     /// Waits for twenty more acknowledged writes.
     ///
     /// # Errors
-    /// They do not come within a minute.
-    pub fn more_writes(&self) -> anyhow::Result<()> {
+    /// They are not acknowledged within a minute.
+    pub fn wait_for_writes(&self) -> anyhow::Result<()> {
         let before = self.acknowledged();
-        poll::until("writes go on", LONG, || {
-            let since = self.acknowledged() - before;
-            if since < 20 { bail!("{since} since") } else { Ok(()) }
+        poll::until("writes continue", WAIT_TIMEOUT, || {
+            let new_writes = self.acknowledged() - before;
+            if new_writes < 20 { bail!("only {new_writes} new writes") } else { Ok(()) }
         })
     }
 
     /// Waits until the watcher has seen everything that is acknowledged by now.
     ///
     /// # Errors
-    /// It does not within a minute.
-    pub fn watched(&self) -> anyhow::Result<()> {
-        let version = |outcomes: &WriteOutcome| {
-            if let WriteOutcome::Done { version, .. } = outcomes { Some(*version) } else { None }
+    /// The watcher does not catch up within a minute.
+    pub fn wait_for_watcher(&self) -> anyhow::Result<()> {
+        let version = |outcome: &WriteOutcome| {
+            if let WriteOutcome::Acknowledged { version, .. } = outcome { Some(*version) } else { None }
         };
         let newest = self.outcomes.lock().unwrap().values().flatten().filter_map(version).max().unwrap_or_default();
-        poll::until("the watcher sees what was acknowledged", LONG, || {
+        poll::until("the watcher catches up", WAIT_TIMEOUT, || {
             let seen = self.seen.lock().unwrap().last().map_or(0, |s| s.version);
             if seen < newest { bail!("the watcher is at {seen}, {newest} was acknowledged") } else { Ok(()) }
         })
@@ -138,10 +138,10 @@ impl History {
             self.runtime.block_on(task)??;
         }
         // A final write, whose event marks the end of the history.
-        let fence = ConfigMap { metadata: named("history-end"), ..ConfigMap::default() };
-        let fence = self.runtime.block_on(api.create(&PostParams::default(), &fence))?;
-        let end = version(&fence)?;
-        poll::until("the watcher sees the end", LONG, || {
+        let marker = ConfigMap { metadata: object_meta("history-end"), ..ConfigMap::default() };
+        let marker = self.runtime.block_on(api.create(&PostParams::default(), &marker))?;
+        let end = version(&marker)?;
+        poll::until("the watcher sees the end", WAIT_TIMEOUT, || {
             if self.seen.lock().unwrap().iter().all(|s| s.version < end) {
                 bail!("not yet");
             }
@@ -158,7 +158,7 @@ impl History {
         let outcomes = self.outcomes.lock().unwrap().clone();
         let seen = self.seen.lock().unwrap().clone();
         verify(&outcomes, &seen, &present)?;
-        Ok(outcomes.values().flatten().filter(|t| **t != WriteOutcome::Unknown).count())
+        Ok(outcomes.values().flatten().filter(|outcome| **outcome != WriteOutcome::Unknown).count())
     }
 
     /// The former name of [`Self::verify`].
@@ -173,7 +173,7 @@ impl History {
 
 fn verify(
     outcomes: &BTreeMap<String, Vec<WriteOutcome>>,
-    seen: &[Seen],
+    seen: &[ObservedEvent],
     present: &BTreeMap<String, u64>,
 ) -> anyhow::Result<()> {
     if let Some([a, b]) = seen.array_windows::<2>().find(|[a, b]| a.version >= b.version) {
@@ -192,27 +192,28 @@ fn verify_object(
     seen: &BTreeMap<u64, Option<u64>>,
     present: Option<u64>,
 ) -> anyhow::Result<()> {
-    let version =
-        |outcomes: &WriteOutcome| if let WriteOutcome::Done { version, .. } = outcomes { Some(*version) } else { None };
+    let version = |outcome: &WriteOutcome| {
+        if let WriteOutcome::Acknowledged { version, .. } = outcome { Some(*version) } else { None }
+    };
     let mut accounted = BTreeSet::new();
     for (at, outcome) in outcomes.iter().enumerate() {
         match outcome {
-            WriteOutcome::Done { version, counter } => {
+            WriteOutcome::Acknowledged { version, counter } => {
                 let Some(seen) = seen.get(version) else {
                     bail!("acknowledged at {version} and never seen by the watcher")
                 };
                 if *seen != Some(*counter) {
-                    bail!("{counter} was acknowledged at {version}, the watcher saw {seen:?} there");
+                    bail!("{counter} was acknowledged at {version}, but the watcher saw {seen:?}");
                 }
                 accounted.insert(*version);
             }
             WriteOutcome::Deleted => {
                 // The deletion happened between the nearest writes with known revisions.
                 let before = outcomes[..at].iter().rev().find_map(version).unwrap_or_default();
-                let behind = outcomes[at..].iter().find_map(version).unwrap_or(u64::MAX);
-                let between = seen.range(before + 1..behind);
+                let after = outcomes[at..].iter().find_map(version).unwrap_or(u64::MAX);
+                let between = seen.range(before + 1..after);
                 let Some((version, _)) = between.clone().find(|(v, c)| c.is_none() && !accounted.contains(*v)) else {
-                    bail!("a deletion was acknowledged after {before} and before {behind}, and never seen");
+                    bail!("a deletion was acknowledged after {before} and before {after}, and never seen");
                 };
                 accounted.insert(*version);
             }
@@ -225,7 +226,7 @@ fn verify_object(
         bail!("the watcher saw {extra} unacknowledged writes, but only {unknown} had an unknown outcome");
     }
     match outcomes.last() {
-        Some(WriteOutcome::Done { counter, version }) if present != Some(*counter) => {
+        Some(WriteOutcome::Acknowledged { counter, version }) if present != Some(*counter) => {
             bail!("acknowledged {counter} at {version}, now {present:?}")
         }
         Some(WriteOutcome::Deleted) if present.is_some() => bail!("the deletion was acknowledged, now {present:?}"),
@@ -252,7 +253,7 @@ async fn write(
     loop {
         number += 1;
         // `Some(None)` means that the writer was stopped.
-        let current = poll::found("a response to a read", OUTAGE, async || {
+        let current = poll::found("a response to a read", MAX_OUTAGE, async || {
             if stop.load(Ordering::Relaxed) {
                 return Some(None);
             }
@@ -260,9 +261,9 @@ async fn write(
             read.ok()?.ok().map(Some)
         });
         let Some(current) = current.await? else { return Ok(()) };
-        let outcome = tokio::time::timeout(Duration::from_secs(8), one(&api, &name, current, number)).await;
+        let outcome = tokio::time::timeout(Duration::from_secs(8), write_once(&api, &name, current, number)).await;
         match outcome {
-            Ok(Ok(done)) => record(done),
+            Ok(Ok(outcome)) => record(outcome),
             // Rejected, so nothing was written.
             Ok(Err(kube::Error::Api(status))) if matches!(status.code, 404 | 409) => {}
             _ => record(WriteOutcome::Unknown),
@@ -270,23 +271,25 @@ async fn write(
     }
 }
 
-async fn one(
+async fn write_once(
     api: &Api<ConfigMap>,
     name: &str,
     current: Option<ConfigMap>,
     number: u64,
 ) -> Result<WriteOutcome, kube::Error> {
     let data = BTreeMap::from([("counter".to_owned(), number.to_string())]);
-    let done =
-        |object: &ConfigMap| WriteOutcome::Done { version: version(object).unwrap_or_default(), counter: number };
+    let acknowledged = |object: &ConfigMap| WriteOutcome::Acknowledged {
+        version: version(object).unwrap_or_default(),
+        counter: number,
+    };
     match current {
         None => {
-            let object = ConfigMap { metadata: named(name), data: Some(data), ..ConfigMap::default() };
-            api.create(&PostParams::default(), &object).await.map(|o| done(&o))
+            let object = ConfigMap { metadata: object_meta(name), data: Some(data), ..ConfigMap::default() };
+            api.create(&PostParams::default(), &object).await.map(|o| acknowledged(&o))
         }
         Some(mut object) if !number.is_multiple_of(7) => {
             object.data = Some(data);
-            api.replace(name, &PostParams::default(), &object).await.map(|o| done(&o))
+            api.replace(name, &PostParams::default(), &object).await.map(|o| acknowledged(&o))
         }
         Some(_) => api.delete(name, &DeleteParams::default()).await.map(|_| WriteOutcome::Deleted),
     }
@@ -294,14 +297,14 @@ async fn one(
 
 async fn watch(
     api: Api<ConfigMap>,
-    mut version_seen: String,
+    mut last_version: String,
     stop: Arc<AtomicBool>,
-    seen: Arc<Mutex<Vec<Seen>>>,
+    seen: Arc<Mutex<Vec<ObservedEvent>>>,
 ) -> anyhow::Result<()> {
     let params = WatchParams::default().labels(LABEL);
     // Runs until the history's end marker, which the check waits for.
     loop {
-        let stream = poll::found("a watch", OUTAGE, async || api.watch(&params, &version_seen).await.ok()).await?;
+        let stream = poll::found("a watch", MAX_OUTAGE, async || api.watch(&params, &last_version).await.ok()).await?;
         pin_mut!(stream);
         while let Some(Ok(event)) = stream.next().await {
             let (object, counter) = match event {
@@ -311,14 +314,14 @@ async fn watch(
                 }
                 WatchEvent::Deleted(o) => (o, None),
                 WatchEvent::Bookmark(b) => {
-                    version_seen = b.metadata.resource_version;
+                    last_version = b.metadata.resource_version;
                     continue;
                 }
-                WatchEvent::Error(e) => bail!("the watch was refused: {e:?}"),
+                WatchEvent::Error(e) => bail!("the watch failed: {e:?}"),
             };
-            version_seen = object.resource_version().context("resourceVersion")?;
+            last_version = object.resource_version().context("resourceVersion")?;
             let end = object.name_any() == "history-end";
-            seen.lock().unwrap().push(Seen { version: version(&object)?, name: object.name_any(), counter });
+            seen.lock().unwrap().push(ObservedEvent { version: version(&object)?, name: object.name_any(), counter });
             if end && stop.load(Ordering::Relaxed) {
                 return Ok(());
             }
@@ -326,7 +329,7 @@ async fn watch(
     }
 }
 
-fn named(name: &str) -> kube::core::ObjectMeta {
+fn object_meta(name: &str) -> kube::core::ObjectMeta {
     kube::core::ObjectMeta {
         name: Some(name.to_owned()),
         labels: Some(BTreeMap::from([("history".to_owned(), "yes".to_owned())])),
@@ -342,17 +345,33 @@ fn counter(object: &ConfigMap) -> u64 {
     object.data.as_ref().and_then(|d| d.get("counter")?.parse().ok()).unwrap_or_default()
 }
 
+// === Deprecated aliases ===
+
+impl History {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `wait_for_writes`")]
+    pub fn more_writes(&self) -> anyhow::Result<()> {
+        self.wait_for_writes()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `wait_for_watcher`")]
+    pub fn watched(&self) -> anyhow::Result<()> {
+        self.wait_for_watcher()
+    }
+}
+
 /// The checker must detect each kind of violation.
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn seen(version: u64, counter: u64) -> Seen {
-        Seen { version, name: "a".into(), counter: Some(counter) }
+    fn seen(version: u64, counter: u64) -> ObservedEvent {
+        ObservedEvent { version, name: "a".into(), counter: Some(counter) }
     }
 
     fn outcomes(versions: &[u64]) -> BTreeMap<String, Vec<WriteOutcome>> {
-        let outcomes = versions.iter().map(|v| WriteOutcome::Done { version: *v, counter: *v }).collect();
+        let outcomes = versions.iter().map(|v| WriteOutcome::Acknowledged { version: *v, counter: *v }).collect();
         BTreeMap::from([("a".to_owned(), outcomes)])
     }
 
@@ -363,29 +382,35 @@ mod tests {
     }
 
     #[test]
-    fn a_gap_a_double_a_ghost_a_lie_and_a_loss_are_found() {
+    fn detects_each_kind_of_violation() {
         let present = BTreeMap::from([("a".to_owned(), 3)]);
         assert!(verify(&outcomes(&[2, 3]), &[seen(3, 3)], &present).is_err(), "gap");
-        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(2, 2), seen(3, 3)], &present).is_err(), "double");
-        assert!(verify(&outcomes(&[3]), &[seen(2, 2), seen(3, 3)], &present).is_err(), "ghost");
-        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 2)], &present).is_err(), "lie");
-        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 3)], &BTreeMap::new()).is_err(), "loss");
+        assert!(
+            verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(2, 2), seen(3, 3)], &present).is_err(),
+            "duplicate event"
+        );
+        assert!(verify(&outcomes(&[3]), &[seen(2, 2), seen(3, 3)], &present).is_err(), "event without a write");
+        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 2)], &present).is_err(), "wrong value");
+        assert!(verify(&outcomes(&[2, 3]), &[seen(2, 2), seen(3, 3)], &BTreeMap::new()).is_err(), "lost write");
     }
 
     #[test]
-    fn a_deletion_that_is_lost_is_found() {
-        let gone = |version| Seen { counter: None, ..seen(version, 0) };
+    fn detects_a_lost_deletion() {
+        let deleted = |version| ObservedEvent { counter: None, ..seen(version, 0) };
         let outcomes = |outcome: &[WriteOutcome]| BTreeMap::from([("a".to_owned(), outcome.to_vec())]);
-        let done = |version| WriteOutcome::Done { version, counter: version };
-        let last = outcomes(&[done(2), WriteOutcome::Deleted]);
-        verify(&last, &[seen(2, 2), gone(3)], &BTreeMap::new()).unwrap();
+        let acknowledged = |version| WriteOutcome::Acknowledged { version, counter: version };
+        let last = outcomes(&[acknowledged(2), WriteOutcome::Deleted]);
+        verify(&last, &[seen(2, 2), deleted(3)], &BTreeMap::new()).unwrap();
         assert!(verify(&last, &[seen(2, 2)], &BTreeMap::new()).is_err(), "never seen");
-        assert!(verify(&last, &[seen(2, 2), gone(3)], &BTreeMap::from([("a".to_owned(), 2)])).is_err(), "still there");
-        let between = outcomes(&[done(2), WriteOutcome::Deleted, done(5)]);
+        assert!(
+            verify(&last, &[seen(2, 2), deleted(3)], &BTreeMap::from([("a".to_owned(), 2)])).is_err(),
+            "still exists"
+        );
+        let between = outcomes(&[acknowledged(2), WriteOutcome::Deleted, acknowledged(5)]);
         let present = BTreeMap::from([("a".to_owned(), 5)]);
-        verify(&between, &[seen(2, 2), gone(3), seen(5, 5)], &present).unwrap();
-        assert!(verify(&between, &[seen(2, 2), seen(5, 5), gone(6)], &present).is_err(), "too late");
-        let twice = outcomes(&[done(2), WriteOutcome::Deleted, WriteOutcome::Unknown, WriteOutcome::Deleted]);
-        assert!(verify(&twice, &[seen(2, 2), gone(3)], &BTreeMap::new()).is_err(), "one of two");
+        verify(&between, &[seen(2, 2), deleted(3), seen(5, 5)], &present).unwrap();
+        assert!(verify(&between, &[seen(2, 2), seen(5, 5), deleted(6)], &present).is_err(), "too late");
+        let twice = outcomes(&[acknowledged(2), WriteOutcome::Deleted, WriteOutcome::Unknown, WriteOutcome::Deleted]);
+        assert!(verify(&twice, &[seen(2, 2), deleted(3)], &BTreeMap::new()).is_err(), "one of two");
     }
 }

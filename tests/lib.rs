@@ -1,7 +1,7 @@
 //! End-to-end tests: `e2e/` starts clusters with `trireme up`, and `compose/` with Docker Compose. This library has the
 //! checks that both share (no acknowledged write is lost, and the trace of an apply is complete), and a user who
 //! requests a certificate.
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 pub mod certificates;
 pub mod history;

@@ -9,7 +9,7 @@ use trireme_testkit::Span;
 const SERVICES: [&str; 6] = ["apiserver", "store", "controllers", "scheduler", "kubelet", "proxy"];
 
 /// The minimum spans for an apply of two Pods.
-const SPANS: [(&str, &str, usize); 6] = [
+const EXPECTED_SPANS: [(&str, &str, usize); 6] = [
     ("kubelet", "cri.RunPodSandbox", 2),
     ("kubelet", "cri.CreateContainer", 2),
     ("kubelet", "cri.StartContainer", 2),
@@ -22,7 +22,7 @@ const SPANS: [(&str, &str, usize); 6] = [
 ///
 /// # Errors
 /// No Deployment was created.
-pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
+pub fn apply_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
     let root = spans
         .iter()
         .find(|s| {
@@ -40,21 +40,21 @@ pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
 ///
 /// # Errors
 /// A span is missing or unexpected.
-pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
-    let trace = of_apply(spans)?;
+pub fn complete_trace(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
+    let trace = apply_trace(spans)?;
     let services: BTreeSet<&str> = trace.iter().map(|s| s.service.as_str()).collect();
     for service in SERVICES {
         if !services.contains(service) {
             bail!("{service} is not in the trace: {services:?}");
         }
     }
-    has_all(&trace, &SPANS)?;
+    check_spans(&trace, &EXPECTED_SPANS)?;
     let ready =
         trace.iter().filter(|s| s.service == "apiserver" && s.name.starts_with("PATCH") && s.name.contains("status"));
     if ready.count() < 2 {
-        bail!("the kubelet's reports are not in the trace");
+        bail!("the kubelet's status updates are not in the trace");
     }
-    no_orphans(&trace)?;
+    check_no_orphans(&trace)?;
     if let Some(inferred) = trace.iter().find(|s| s.attributes.get("cause").is_some_and(|c| c == "inferred")) {
         bail!("inferred: {inferred:?}");
     }
@@ -65,7 +65,7 @@ pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
 ///
 /// # Errors
 /// Lists the spans whose parent is missing.
-pub fn no_orphans(trace: &[Span]) -> anyhow::Result<()> {
+pub fn check_no_orphans(trace: &[Span]) -> anyhow::Result<()> {
     let ids: BTreeSet<&str> = trace.iter().map(|s| s.id.as_str()).collect();
     let orphans: Vec<&Span> =
         trace.iter().filter(|s| !s.parent.is_empty() && !ids.contains(s.parent.as_str())).collect();
@@ -79,12 +79,38 @@ pub fn no_orphans(trace: &[Span]) -> anyhow::Result<()> {
 ///
 /// # Errors
 /// Lists the spans of which there are too few.
-pub fn has_all(spans: &[Span], wanted: &[(&str, &str, usize)]) -> anyhow::Result<()> {
-    for &(service, name, least) in wanted {
+pub fn check_spans(spans: &[Span], expected: &[(&str, &str, usize)]) -> anyhow::Result<()> {
+    for &(service, name, min) in expected {
         let count = spans.iter().filter(|s| s.service == service && s.name.starts_with(name)).count();
-        if count < least {
-            bail!("{count} spans {name} of {service}, wanted {least}");
+        if count < min {
+            bail!("found {count} spans {name} of {service}, expected at least {min}");
         }
     }
     Ok(())
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `apply_trace`")]
+pub fn of_apply(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
+    apply_trace(spans)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `complete_trace`")]
+pub fn whole(spans: &[Span]) -> anyhow::Result<Vec<Span>> {
+    complete_trace(spans)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `check_no_orphans`")]
+pub fn no_orphans(trace: &[Span]) -> anyhow::Result<()> {
+    check_no_orphans(trace)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `check_spans`")]
+pub fn has_all(spans: &[Span], expected: &[(&str, &str, usize)]) -> anyhow::Result<()> {
+    check_spans(spans, expected)
 }

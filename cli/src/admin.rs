@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use bytes::Bytes;
 use http::{Request, header};
 use serde_json::Value;
-use trireme_pki::{AuthorityName, Pki};
+use trireme_pki::{CaName, Pki};
 
 use crate::{request, state::State};
 
@@ -25,7 +25,7 @@ impl Admin {
     pub(crate) fn open(state: &State) -> anyhow::Result<Self> {
         let port = *state.ports()?.get("apiserver").context("ports.json lacks the API server's port")?;
         let pki = Pki::open(&state.pki())?;
-        Ok(Self { port, ca: pki.authority_file(AuthorityName::Cluster), token: pki.admin_token()? })
+        Ok(Self { port, ca: pki.ca_file(CaName::Cluster), token: pki.admin_token()? })
     }
 
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
@@ -64,7 +64,7 @@ impl Admin {
 }
 
 /// Checks that an object's condition is True; the error is the condition's message.
-pub(crate) fn condition(object: &Value, kind: &str) -> anyhow::Result<()> {
+pub(crate) fn check_condition(object: &Value, kind: &str) -> anyhow::Result<()> {
     let mut conditions = object["status"]["conditions"].as_array().into_iter().flatten();
     let condition = conditions.find(|c| c["type"] == kind).with_context(|| format!("no {kind} condition yet"))?;
     if condition["status"] != "True" {

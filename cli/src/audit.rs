@@ -38,7 +38,7 @@ const VERBS: [&str; 13] = [
 #[command(mut_arg("user", |user| user.long("kubeconfig-user")))]
 #[command(mut_arg("namespace", |namespace| namespace.help("Only requests in this namespace [default: all]")))]
 pub(crate) struct Options {
-    /// Only requests of this user, including those in which they impersonated another.
+    /// Only requests by this user, including those made while impersonating another.
     #[arg(long = "user", value_name = "NAME")]
     username: Option<String>,
     /// Only requests with this verb, such as `delete`.
@@ -47,13 +47,13 @@ pub(crate) struct Options {
     /// Only requests for this resource or object, as `KIND` or `KIND/NAME`.
     #[arg(long, value_name = "KIND[/NAME]")]
     resource: Option<String>,
-    /// Only requests from this time on: `2026-01-31T12:00:00Z`, or an age such as `10m`.
+    /// Only requests at or after this time: `2026-01-31T12:00:00Z`, or an age such as `10m`.
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     since: Option<Timestamp>,
     /// Only requests up to this time.
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     until: Option<Timestamp>,
-    /// How many of the latest requests to list.
+    /// Maximum number of requests to list, counted from the latest.
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     limit: u16,
     /// Output format.

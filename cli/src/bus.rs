@@ -3,9 +3,9 @@
 //! A publisher can inject objects into the API servers' caches, and a subscriber reads all of them. So clients need a
 //! certificate of the store's CA: store members may only publish, and API servers may only subscribe.
 
-use trireme_pki::{AuthorityName, Identity, Pair, Pki};
+use trireme_pki::{CaName, Identity, Pair, Pki};
 
-/// The configuration of a server that listens at `listen` and serves these store members.
+/// The configuration of a server that listens on `listen` and serves these store members.
 ///
 /// # Errors
 /// The server's certificate cannot be issued.
@@ -16,7 +16,7 @@ pub(crate) fn configuration(
     addresses: &[String],
 ) -> anyhow::Result<String> {
     let Pair { cert, key } = pki.issue(&Identity::bus(addresses))?;
-    let authority = pki.authority_file(AuthorityName::Store);
+    let ca_file = pki.ca_file(CaName::Store);
     let user = |name: &str, publish: &str, subscribe: &str| {
         format!("    {{ user: \"CN={name}\", permissions: {{ publish: {publish}, subscribe: {subscribe} }} }}\n")
     };
@@ -29,12 +29,12 @@ pub(crate) fn configuration(
     Ok(format!(
         "listen: \"{listen}\"\n\
          tls {{\n  \
-           cert_file: {cert}\n  key_file: {key}\n  ca_file: {authority}\n  \
+           cert_file: {cert}\n  key_file: {key}\n  ca_file: {ca_file}\n  \
            verify_and_map: true\n  timeout: 5\n\
          }}\n\
          authorization {{\n  users = [\n{users}  ]\n}}\n",
         cert = serde_json::to_string(&cert)?,
         key = serde_json::to_string(&key)?,
-        authority = serde_json::to_string(&authority)?,
+        ca_file = serde_json::to_string(&ca_file)?,
     ))
 }

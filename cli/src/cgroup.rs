@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::bail;
 
-use crate::process::{self, POLL};
+use crate::process::{self, POLL_INTERVAL};
 
 /// Where cgroups are mounted.
 const MOUNT: &str = "/sys/fs/cgroup";
@@ -28,7 +28,7 @@ fn roots(id: &str) -> Vec<PathBuf> {
     let prefixes = [format!("trireme-{id}-n"), format!("trireme_{id}_n")];
     std::iter::once(mount.to_owned())
         .chain(hierarchies)
-        .flat_map(|hierarchy| directories(&hierarchy))
+        .flat_map(|hierarchy| subdirectories(&hierarchy))
         .filter(|directory| {
             let name = directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
             prefixes.iter().any(|prefix| name.starts_with(prefix))
@@ -36,24 +36,24 @@ fn roots(id: &str) -> Vec<PathBuf> {
         .collect()
 }
 
-fn directories(of: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(of).into_iter().flatten().flatten();
+fn subdirectories(parent: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(parent).into_iter().flatten().flatten();
     entries.filter(|e| e.file_type().is_ok_and(|t| t.is_dir())).map(|e| e.path()).collect()
 }
 
 /// Every process in a cgroup and below it.
-fn processes(directory: &Path, found: &mut BTreeSet<i32>) {
-    let listed = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
+fn collect_pids(directory: &Path, pids: &mut BTreeSet<i32>) {
+    let procs = fs::read_to_string(directory.join("cgroup.procs")).unwrap_or_default();
     // A process in a PID namespace that is not visible from here is listed as 0.
-    found.extend(listed.lines().filter_map(|pid| pid.parse::<i32>().ok()).filter(|pid| *pid > 0));
-    for below in directories(directory) {
-        processes(&below, found);
+    pids.extend(procs.lines().filter_map(|pid| pid.parse::<i32>().ok()).filter(|pid| *pid > 0));
+    for child in subdirectories(directory) {
+        collect_pids(&child, pids);
     }
 }
 
 /// A summary of the stopped processes.
 #[derive(Debug, Default)]
-pub(crate) struct Killed {
+pub(crate) struct KillSummary {
     /// The number of processes.
     pub(crate) processes: usize,
     /// The network namespaces they were in, by inode.
@@ -64,30 +64,30 @@ pub(crate) struct Killed {
 ///
 /// # Errors
 /// Some processes could not be stopped.
-pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<Killed> {
-    kill_below(&roots(id), grace)
+pub(crate) fn kill(id: &str, grace: Duration) -> anyhow::Result<KillSummary> {
+    kill_trees(&roots(id), grace)
 }
 
 /// Like [`kill`], for one node.
-pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<Killed> {
+pub(crate) fn kill_node(id: &str, n: u8, grace: Duration) -> anyhow::Result<KillSummary> {
     let mut roots = roots(id);
     roots.retain(|root| {
         root.ends_with(format!("trireme-{id}-n{n}")) || root.ends_with(format!("trireme_{id}_n{n}.slice"))
     });
-    kill_below(&roots, grace)
+    kill_trees(&roots, grace)
 }
 
-fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Killed> {
-    let mut killed = Killed::default();
-    let mut known = BTreeSet::new();
-    let force = Instant::now() + grace;
-    let deadline = force + KILL_TIMEOUT;
+fn kill_trees(roots: &[PathBuf], grace: Duration) -> anyhow::Result<KillSummary> {
+    let mut killed = KillSummary::default();
+    let mut signaled = BTreeSet::new();
+    let kill_at = Instant::now() + grace;
+    let deadline = kill_at + KILL_TIMEOUT;
     loop {
         let mut running = BTreeSet::new();
-        roots.iter().for_each(|root| processes(root, &mut running));
-        running.retain(|pid| process::runs(*pid));
+        roots.iter().for_each(|root| collect_pids(root, &mut running));
+        running.retain(|pid| process::is_running(*pid));
         if running.is_empty() {
-            killed.processes = known.len();
+            killed.processes = signaled.len();
             return Ok(killed);
         }
         if Instant::now() >= deadline {
@@ -98,35 +98,35 @@ fn kill_below(roots: &[PathBuf], grace: Duration) -> anyhow::Result<Killed> {
                 killed.namespaces.insert(namespace.ino());
             }
         }
-        if Instant::now() < force {
-            running.into_iter().filter(|pid| known.insert(*pid)).try_for_each(process::terminate)?;
-            std::thread::sleep(POLL);
+        if Instant::now() < kill_at {
+            running.into_iter().filter(|pid| signaled.insert(*pid)).try_for_each(process::terminate)?;
+            std::thread::sleep(POLL_INTERVAL);
             continue;
         }
         // Freeze them, so that they cannot fork faster than they are killed.
-        set(roots, "freezer.state", "FROZEN");
-        set(roots, "cgroup.kill", "1");
+        write_control_file(roots, "freezer.state", "FROZEN");
+        write_control_file(roots, "cgroup.kill", "1");
         for pid in running {
             process::kill(pid)?;
-            known.insert(pid);
+            signaled.insert(pid);
         }
-        set(roots, "freezer.state", "THAWED");
-        std::thread::sleep(POLL);
+        write_control_file(roots, "freezer.state", "THAWED");
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
 /// Writes to a file of those cgroups that have it.
-fn set(roots: &[PathBuf], file: &str, value: &str) {
+fn write_control_file(roots: &[PathBuf], file: &str, value: &str) {
     for file in roots.iter().map(|root| root.join(file)).filter(|file| file.exists()) {
         // If the write fails, the calling loop continues without it.
-        let _rejected = fs::write(file, value);
+        let _ignored = fs::write(file, value);
     }
 }
 
 /// Removes the cgroups, the deepest first.
 pub(crate) fn remove(id: &str) {
     fn remove(directory: &Path) {
-        directories(directory).iter().for_each(|below| remove(below));
+        subdirectories(directory).iter().for_each(|child| remove(child));
         // It is busy or already gone. An empty cgroup disappears at the next boot at the latest.
         let _busy = fs::remove_dir(directory);
     }
@@ -158,9 +158,9 @@ mod tests {
         Command::new("sh").args(["-c", &script]).spawn().unwrap()
     }
 
-    fn inside(name: &str) -> BTreeSet<i32> {
+    fn pids_in(name: &str) -> BTreeSet<i32> {
         let mut found = BTreeSet::new();
-        processes(&hierarchy().join(name), &mut found);
+        collect_pids(&hierarchy().join(name), &mut found);
         found
     }
 
@@ -168,32 +168,32 @@ mod tests {
     #[test]
     fn only_processes_in_the_instances_cgroups_are_killed() {
         let id = format!("t{:x}", std::process::id());
-        let (own, other) = (format!("trireme-{id}-n1/kubepods/pod1/c"), format!("trireme-x{id}-n1"));
-        let (mut container, mut stranger) = (in_cgroup(&own), in_cgroup(&other));
+        let (cgroup, other) = (format!("trireme-{id}-n1/kubepods/pod1/c"), format!("trireme-x{id}-n1"));
+        let (mut container, mut foreign) = (in_cgroup(&cgroup), in_cgroup(&other));
         let deadline = Instant::now() + Duration::from_secs(20);
-        while inside(&own).len() < 2 || inside(&other).len() < 2 {
+        while pids_in(&cgroup).len() < 2 || pids_in(&other).len() < 2 {
             assert!(Instant::now() < deadline);
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let reaped = std::thread::spawn(move || container.wait());
         let killed = kill(&id, Duration::ZERO).unwrap();
         assert!(killed.processes >= 2, "{killed:?}");
         assert_eq!(killed.namespaces, [fs::metadata("/proc/self/ns/net").unwrap().ino()].into());
-        assert!(inside(&own).iter().all(|pid| !process::runs(*pid)));
-        assert_eq!(stranger.try_wait().unwrap(), None, "another instance's goes on");
+        assert!(pids_in(&cgroup).iter().all(|pid| !process::is_running(*pid)));
+        assert_eq!(foreign.try_wait().unwrap(), None, "another instance's process must keep running");
         reaped.join().unwrap().unwrap();
         while hierarchy().join(format!("trireme-{id}-n1")).exists() {
             assert!(Instant::now() < deadline);
             remove(&id);
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        let reaped = std::thread::spawn(move || stranger.wait());
+        let reaped = std::thread::spawn(move || foreign.wait());
         kill(&format!("x{id}"), Duration::from_secs(10)).unwrap();
         reaped.join().unwrap().unwrap();
         while hierarchy().join(&other).exists() {
             assert!(Instant::now() < deadline);
             remove(&format!("x{id}"));
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }

@@ -13,16 +13,16 @@ use trireme_proto::runtime::v1::{
 };
 
 /// How long a container may take to exit after SIGTERM, whatever its Pod's grace period, since the user is waiting.
-pub(crate) const GRACE: Duration = Duration::from_secs(10);
+pub(crate) const MAX_GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// The kubelet's container annotation with the Pod's grace period in seconds, as upstream sets it.
-const OWN_GRACE: &str = "io.kubernetes.pod.terminationGracePeriod";
+const GRACE_PERIOD_ANNOTATION: &str = "io.kubernetes.pod.terminationGracePeriod";
 /// The additional timeout for the runtime to stop one Pod, and to list the Pods.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The number of attempts to stop and remove a Pod, and the delay between them.
-const TRIES: u32 = 10;
-const PAUSE: Duration = Duration::from_millis(200);
+/// How many times stopping and removing a Pod is retried, and the delay between attempts.
+const MAX_RETRIES: u32 = 10;
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The maximum response size, as in the kubelet. The annotations of many Pods can be large.
-const LARGEST: usize = 16 << 20;
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// Checks that the runtime's CRI service has finished starting and responds.
 pub(crate) async fn ping(socket: &Path) -> anyhow::Result<()> {
@@ -38,7 +38,7 @@ pub(crate) async fn ping(socket: &Path) -> anyhow::Result<()> {
 pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let listed = async {
+        let listing = async {
             let client = connect(socket).await?;
             let pods = client.clone().list_pod_sandbox(ListPodSandboxRequest::default()).await?;
             let state = Some(ContainerStateValue { state: ContainerState::ContainerRunning.into() });
@@ -46,8 +46,8 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
             let running = client.clone().list_containers(running).await?.into_inner().containers;
             anyhow::Ok((client, pods.into_inner().items, running))
         };
-        let listed = tokio::time::timeout(TIMEOUT, listed).await;
-        let (client, pods, running) = listed
+        let listing = tokio::time::timeout(TIMEOUT, listing).await;
+        let (client, pods, running) = listing
             .with_context(|| format!("no response within {} s", TIMEOUT.as_secs()))
             .flatten()
             .with_context(|| socket.display().to_string())?;
@@ -56,38 +56,38 @@ pub(crate) fn remove_pods(socket: &Path) -> anyhow::Result<()> {
             containers.entry(container.pod_sandbox_id.clone()).or_default().push(container);
         }
         let stops = pods.into_iter().map(|pod| {
-            let its = containers.remove(&pod.id).unwrap_or_default();
-            remove(client.clone(), pod.id, its)
+            let pod_containers = containers.remove(&pod.id).unwrap_or_default();
+            remove_pod(client.clone(), pod.id, pod_containers)
         });
         // A Pod that fails to stop does not block the others.
         futures::future::join_all(stops).await.into_iter().collect()
     })
 }
 
-async fn remove(
+async fn remove_pod(
     mut client: RuntimeServiceClient<Channel>,
     id: String,
     containers: Vec<Container>,
 ) -> anyhow::Result<()> {
     let stopping = async {
-        let stopped = containers.into_iter().map(|container| {
-            let (mut client, timeout) = (client.clone(), grace(&container.annotations));
+        let stops = containers.into_iter().map(|container| {
+            let (mut client, timeout) = (client.clone(), grace_seconds(&container.annotations));
             async move { client.stop_container(StopContainerRequest { container_id: container.id, timeout }).await }
         });
         // A container that could not be stopped is killed with the sandbox.
-        let _left = futures::future::join_all(stopped).await;
-        let mut tries = TRIES;
+        let _results = futures::future::join_all(stops).await;
+        let mut retries = MAX_RETRIES;
         loop {
             client.stop_pod_sandbox(StopPodSandboxRequest { pod_sandbox_id: id.clone() }).await?;
             match client.remove_pod_sandbox(RemovePodSandboxRequest { pod_sandbox_id: id.clone() }).await {
                 // A container that was starting during the stop is now running.
-                Err(_) if tries > 0 => tries -= 1,
-                removed => return removed,
+                Err(_) if retries > 0 => retries -= 1,
+                result => return result,
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     };
-    let limit = GRACE + TIMEOUT;
+    let limit = MAX_GRACE_PERIOD + TIMEOUT;
     tokio::time::timeout(limit, stopping)
         .await
         .with_context(|| format!("sandbox {id} did not stop in {} s", limit.as_secs()))?
@@ -96,12 +96,12 @@ async fn remove(
 }
 
 /// A container's grace period in seconds.
-fn grace(annotations: &HashMap<String, String>) -> i64 {
-    let max_seconds = GRACE.as_secs().cast_signed();
+fn grace_seconds(annotations: &HashMap<String, String>) -> i64 {
+    let max_seconds = MAX_GRACE_PERIOD.as_secs().cast_signed();
     annotations
-        .get(OWN_GRACE)
-        .and_then(|own| own.parse().ok())
-        .map_or(max_seconds, |own: i64| own.clamp(0, max_seconds))
+        .get(GRACE_PERIOD_ANNOTATION)
+        .and_then(|seconds| seconds.parse().ok())
+        .map_or(max_seconds, |seconds: i64| seconds.clamp(0, max_seconds))
 }
 
 async fn connect(socket: &Path) -> anyhow::Result<RuntimeServiceClient<Channel>> {
@@ -113,7 +113,7 @@ async fn connect(socket: &Path) -> anyhow::Result<RuntimeServiceClient<Channel>>
             async move { UnixStream::connect(path).await.map(TokioIo::new) }
         }))
         .await?;
-    Ok(RuntimeServiceClient::new(channel).max_decoding_message_size(LARGEST))
+    Ok(RuntimeServiceClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES))
 }
 
 #[cfg(test)]
@@ -122,8 +122,9 @@ mod tests {
 
     #[test]
     fn the_pods_grace_period_is_capped() {
-        let given = |own: &str| grace(&HashMap::from([(OWN_GRACE.to_owned(), own.to_owned())]));
-        assert_eq!(["0", "5", "30", "-1", "x"].map(given), [0, 5, 10, 0, 10]);
-        assert_eq!(grace(&HashMap::new()), 10);
+        let grace_for =
+            |seconds: &str| grace_seconds(&HashMap::from([(GRACE_PERIOD_ANNOTATION.to_owned(), seconds.to_owned())]));
+        assert_eq!(["0", "5", "30", "-1", "x"].map(grace_for), [0, 5, 10, 0, 10]);
+        assert_eq!(grace_seconds(&HashMap::new()), 10);
     }
 }

@@ -17,10 +17,10 @@ pub(crate) struct Lock {
 ///
 /// # Errors
 /// The directory or the lock file cannot be created.
-pub(crate) fn take(directory: &Path) -> anyhow::Result<Lock> {
+pub(crate) fn acquire(directory: &Path) -> anyhow::Result<Lock> {
     loop {
-        let (file, taken) = open(directory)?;
-        if !taken {
+        let (file, acquired) = open(directory)?;
+        if !acquired {
             eprintln!("waiting for another trireme command to release {}", directory.display());
             file.lock().with_context(|| directory.display().to_string())?;
         }
@@ -35,13 +35,13 @@ fn is_linked(file: &File) -> bool {
     !file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
 }
 
-/// Like [`take`], but returns `None` if the lock is held.
+/// Like [`acquire`], but returns `None` if the lock is held.
 ///
 /// # Errors
-/// As for [`take`].
-pub(crate) fn try_take(directory: &Path) -> anyhow::Result<Option<Lock>> {
-    let (file, taken) = open(directory)?;
-    Ok((taken && is_linked(&file)).then_some(Lock { _file: file }))
+/// As for [`acquire`].
+pub(crate) fn try_acquire(directory: &Path) -> anyhow::Result<Option<Lock>> {
+    let (file, acquired) = open(directory)?;
+    Ok((acquired && is_linked(&file)).then_some(Lock { _file: file }))
 }
 
 /// Opens the lock file, and returns whether it was locked immediately.
@@ -64,12 +64,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_second_waits_until_the_first_is_done() {
+    fn acquire_blocks_until_the_lock_is_released() {
         let directory = tempfile::tempdir().unwrap();
-        let first = take(directory.path()).unwrap();
+        let first = acquire(directory.path()).unwrap();
         let (sender, second) = mpsc::channel();
         std::thread::scope(|scope| {
-            scope.spawn(|| sender.send(take(directory.path()).map(drop)));
+            scope.spawn(|| sender.send(acquire(directory.path()).map(drop)));
             assert_eq!(second.recv_timeout(Duration::from_millis(50)).err(), Some(RecvTimeoutError::Timeout));
             drop(first);
             second.recv_timeout(Duration::from_secs(60)).unwrap().unwrap();

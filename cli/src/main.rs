@@ -23,12 +23,13 @@ mod access;
 mod admin;
 mod audit;
 mod backup;
+mod binaries;
 mod bus;
 mod cgroup;
 mod completions;
 mod cri;
 mod down;
-mod faults;
+mod errors;
 mod history;
 mod host;
 mod images;
@@ -40,7 +41,6 @@ mod node;
 mod pki;
 mod plugins;
 mod process;
-mod program;
 mod ready;
 mod relay;
 mod request;
@@ -75,7 +75,7 @@ enum Command {
     Status(status::Options),
     /// Stops a cluster and removes its networks and mounts. Its data is preserved.
     Down(down::Options),
-    /// Manages the bootstrap tokens with which other machines join.
+    /// Manages the bootstrap tokens that other machines use to join.
     #[command(subcommand)]
     Token(join::tokens::Command),
     /// Makes this machine a node of an existing cluster.
@@ -111,7 +111,7 @@ enum Command {
 }
 
 fn main() -> ExitCode {
-    if let Some(service) = multicall::invoked() {
+    if let Some(service) = multicall::invoked_service() {
         return service();
     }
     let result = match Cli::parse_from(plugins::arguments(std::env::args_os())).command {
@@ -140,7 +140,7 @@ fn main() -> ExitCode {
     match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(e) => {
-            eprintln!("trireme: {}", terminal::plain(&format!("{e:#}")));
+            eprintln!("trireme: {}", terminal::sanitize(&format!("{e:#}")));
             ExitCode::FAILURE
         }
     }

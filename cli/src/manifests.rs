@@ -151,8 +151,8 @@ fn normalize_numbers(value: &mut Value) {
         Value::Array(items) => items.iter_mut().for_each(normalize_numbers),
         Value::Object(fields) => fields.values_mut().for_each(normalize_numbers),
         Value::Number(number) if number.is_f64() => {
-            if let Some(whole) = number.as_f64().and_then(|float| float.to_string().parse::<i64>().ok()) {
-                *number = whole.into();
+            if let Some(integer) = number.as_f64().and_then(|float| float.to_string().parse::<i64>().ok()) {
+                *number = integer.into();
             }
         }
         _ => {}
@@ -197,13 +197,13 @@ mod tests {
         let (first, second) =
             (r#"{"apiVersion":"v1","kind":"Pod","a":"é"}"#, r#"{"apiVersion":"v1","kind":"Pod","a":1.0}"#);
         let typed = "{apiVersion: v1, kind: PodList, items: [{a: é}, {a: 1}]}";
-        let marked = format!("\u{feff}{yaml}");
+        let with_bom = format!("\u{feff}{yaml}");
         let forms: [Vec<u8>; 11] = [
             yaml.into(),
             yaml.replace('\n', "\r\n").into(),
-            marked.clone().into(),
-            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            with_bom.clone().into(),
+            with_bom.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            with_bom.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             [b"# d\xe9ploiement\n", yaml.as_bytes()].concat(),
             format!(" {first}\n\t{second}\nnull\t\n").into(),
             format!("{first}\n---\n{second}").into(),
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_name_the_place_but_no_value() {
+    fn errors_report_the_location_but_not_the_value() {
         for (text, expected) in [
             ("a: 1\n---\nb: hunter2\n c: 2", "f: yaml: line 4: mapping values"),
             ("a: 1\n--- hunter2", "f: line 2:"),

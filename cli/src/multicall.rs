@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use crate::program;
+use crate::binaries;
 
 type Main = fn() -> ExitCode;
 
@@ -29,13 +29,13 @@ const SERVICES: &[(&str, Main)] = &[
 ];
 
 /// The entry point of the service that this process was invoked as.
-pub(crate) fn invoked() -> Option<Main> {
-    let invoked = PathBuf::from(env::args_os().next()?);
-    SERVICES.iter().find(|(name, _)| invoked.ends_with(name)).map(|(_, main)| *main)
+pub(crate) fn invoked_service() -> Option<Main> {
+    let argv0 = PathBuf::from(env::args_os().next()?);
+    SERVICES.iter().find(|(name, _)| argv0.ends_with(name)).map(|(_, main)| *main)
 }
 
-/// Links each service's name to this binary, in a directory below `root`, and returns that directory. A process that is started
-/// through a link has the service's name in `ps` and `top`.
+/// Links each service's name to this binary, in a directory below `root`, and returns that directory. A process that is
+/// started through a link has the service's name in `ps` and `top`.
 pub(crate) fn link(root: &Path) -> anyhow::Result<PathBuf> {
     let (directory, binary) = (std::path::absolute(root)?.join("libexec"), this_binary()?);
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
@@ -50,7 +50,7 @@ pub(crate) fn link(root: &Path) -> anyhow::Result<PathBuf> {
 
 /// Runs a service to completion. It needs no links, so it works when the state directory is gone.
 pub(crate) fn run(service: &str, arguments: &[String]) -> anyhow::Result<()> {
-    let output = program::command(this_binary()?).arg0(service).args(arguments).output();
+    let output = binaries::command(this_binary()?).arg0(service).args(arguments).output();
     let output = output.with_context(|| format!("failed to run {service}"))?;
     ensure!(output.status.success(), "{service} failed: {}", String::from_utf8_lossy(&output.stderr).trim());
     Ok(())

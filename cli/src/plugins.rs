@@ -1,4 +1,5 @@
-//! `kubectl why` and the other plugins: kubectl runs the `kubectl-why` that it finds in PATH, which is a link to this binary.
+//! `kubectl why` and the other plugins: kubectl runs the `kubectl-why` that it finds in PATH, which is a link to this
+//! binary.
 
 use std::ffi::{OsStr, OsString};
 use std::io::ErrorKind;
@@ -12,7 +13,7 @@ use crate::terminal;
 /// The commands that are available as kubectl plugins.
 const COMMANDS: [&str; 4] = ["why", "trace", "history", "audit"];
 
-/// Where the links go.
+/// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Directory for the symlinks, such as `kubectl-why`; it should be on PATH.
@@ -21,19 +22,19 @@ pub(crate) struct Options {
 }
 
 /// Rewrites a plugin invocation: `kubectl-why pod/a` becomes `trireme why pod/a`.
-pub(crate) fn arguments(given: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
-    let mut given: Vec<OsString> = given.into_iter().collect();
-    let name = given.first().and_then(|program| Path::new(program).file_name()).and_then(OsStr::to_str);
+pub(crate) fn arguments(args: impl IntoIterator<Item = OsString>) -> Vec<OsString> {
+    let mut args: Vec<OsString> = args.into_iter().collect();
+    let name = args.first().and_then(|argv0| Path::new(argv0).file_name()).and_then(OsStr::to_str);
     let command = name.and_then(|name| name.strip_prefix("kubectl-")).filter(|name| COMMANDS.contains(name));
     if let Some(command) = command.map(OsString::from) {
-        given.insert(1, command);
+        args.insert(1, command);
     }
-    given
+    args
 }
 
 /// Creates the links, replacing existing ones, and the directory if needed.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let program = std::env::current_exe().context("cannot locate the trireme binary")?;
+    let binary = std::env::current_exe().context("cannot locate the trireme binary")?;
     std::fs::create_dir_all(&options.dir).with_context(|| options.dir.display().to_string())?;
     for command in COMMANDS {
         let link = options.dir.join(format!("kubectl-{command}"));
@@ -42,7 +43,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(_) => bail!("{} exists and is not a symlink; refusing to replace it", link.display()),
         }
-        symlink(&program, &link).with_context(|| link.display().to_string())?;
+        symlink(&binary, &link).with_context(|| link.display().to_string())?;
         terminal::line(format_args!("kubectl {command}: {}", link.display()))?;
     }
     Ok(())
@@ -54,10 +55,10 @@ mod tests {
 
     #[test]
     fn the_plugin_name_selects_the_command() {
-        let line = |words: &[&str]| arguments(words.iter().map(OsString::from)).join(OsStr::new(" "));
-        assert_eq!(line(&["/usr/local/bin/kubectl-why", "pod/a"]), "/usr/local/bin/kubectl-why why pod/a");
-        assert_eq!(line(&["trireme", "why", "pod/a"]), "trireme why pod/a");
-        assert_eq!(line(&["kubectl-other", "x"]), "kubectl-other x");
+        let rewritten = |args: &[&str]| arguments(args.iter().map(OsString::from)).join(OsStr::new(" "));
+        assert_eq!(rewritten(&["/usr/local/bin/kubectl-why", "pod/a"]), "/usr/local/bin/kubectl-why why pod/a");
+        assert_eq!(rewritten(&["trireme", "why", "pod/a"]), "trireme why pod/a");
+        assert_eq!(rewritten(&["kubectl-other", "x"]), "kubectl-other x");
     }
 
     #[test]

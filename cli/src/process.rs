@@ -20,22 +20,22 @@ use nix::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    program,
+    binaries,
     state::{self, State},
 };
 
 /// How long a process may take to exit after SIGTERM.
 const STOP_GRACE: Duration = Duration::from_secs(20);
 /// The environment variable that marks every process of an instance with its state directory.
-const MARK: &str = "TRIREME_STATE_DIR";
+const STATE_DIR_ENV: &str = "TRIREME_STATE_DIR";
 /// Variables that refer to the caller's session. containerd and runc create temporary files in `XDG_RUNTIME_DIR`, which
 /// is deleted at logout.
 const SESSION_VARIABLES: [&str; 3] = ["XDG_RUNTIME_DIR", "DBUS_SESSION_BUS_ADDRESS", "NOTIFY_SOCKET"];
-/// The niceness of a high-priority process, which then gets 28 times the CPU share of a normal one. A burst of Pod starts
-/// makes some 60 processes of the container runtime runnable at once.
+/// The niceness of a high-priority process, which then gets 28 times the CPU share of a normal one. A burst of Pod
+/// starts makes some 60 processes of the container runtime runnable at once.
 pub(crate) const HIGH_PRIORITY: i8 = -15;
 /// The polling interval.
-pub(crate) const POLL: Duration = Duration::from_millis(20);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// The specification of a process to start.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) struct Process {
     /// Unique in the instance: names the log and the pid file.
     pub(crate) name: String,
     /// The binary.
-    pub(crate) program: PathBuf,
+    pub(crate) binary: PathBuf,
     /// Its arguments.
     pub(crate) arguments: Vec<String>,
     /// Variables added to its environment.
@@ -53,12 +53,12 @@ pub(crate) struct Process {
     /// Its niceness. A negative one needs root.
     pub(crate) niceness: i8,
     /// Its readiness check.
-    pub(crate) ready: Ready,
+    pub(crate) ready: ReadinessCheck,
 }
 
 /// A readiness check.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Ready {
+pub(crate) enum ReadinessCheck {
     /// `GET http://address:port/readyz` returns 200.
     Http(Ipv4Addr, u16),
     /// `GET https://127.0.0.1:port/readyz` returns 200, verified with this CA.
@@ -69,7 +69,7 @@ pub(crate) enum Ready {
     Socket(PathBuf),
 }
 
-impl fmt::Display for Ready {
+impl fmt::Display for ReadinessCheck {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Http(address, port) => write!(f, "http://{address}:{port}"),
@@ -82,7 +82,7 @@ impl fmt::Display for Ready {
 
 /// The contents of a pid file.
 #[derive(Debug, Serialize, Deserialize)]
-struct Record {
+struct PidFile {
     pid: i32,
     /// The start time (field 22 of `/proc/<pid>/stat`), which detects a reused pid.
     start: u64,
@@ -91,31 +91,31 @@ struct Record {
     arguments: Vec<String>,
     /// Absent in files from earlier versions.
     #[serde(default)]
-    file: Option<File>,
+    file: Option<FileId>,
     #[serde(default)]
-    ready: Option<Ready>,
+    ready: Option<ReadinessCheck>,
 }
 
 /// Identifies a binary's file. A rebuild gives another file or a later modification time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-struct File {
+struct FileId {
     device: u64,
     inode: u64,
     /// Seconds and nanoseconds.
     modified: (i64, i64),
 }
 
-impl File {
-    fn of(program: &Path) -> Option<Self> {
-        let meta = fs::metadata(program).ok()?;
+impl FileId {
+    fn of(binary: &Path) -> Option<Self> {
+        let meta = fs::metadata(binary).ok()?;
         Some(Self { device: meta.dev(), inode: meta.ino(), modified: (meta.mtime(), meta.mtime_nsec()) })
     }
 }
 
 impl Process {
-    /// Marks the process as the instance's, so that [`stop_strays`] finds it without a pid file.
-    pub(crate) fn marked(mut self, state: &State) -> Self {
-        self.environment.push((MARK.to_owned(), state.root().display().to_string()));
+    /// Marks the process as the instance's, so that [`stop_orphans`] finds it without a pid file.
+    pub(crate) fn with_state_dir(mut self, state: &State) -> Self {
+        self.environment.push((STATE_DIR_ENV.to_owned(), state.root().display().to_string()));
         self
     }
 
@@ -141,27 +141,27 @@ impl Process {
         command
             .args(&self.arguments)
             .envs(self.environment.iter().map(|(k, v)| (k, v)))
-            .env(MARK, state.root())
+            .env(STATE_DIR_ENV, state.root())
             .current_dir("/")
             .stdin(Stdio::null())
             .stdout(out.try_clone()?)
             .stderr(out);
         std::os::unix::process::CommandExt::process_group(&mut command, 0);
-        let file_started = File::of(&self.program);
-        let child = command.spawn().with_context(|| format!("cannot start {}", self.program.display()))?;
+        let file_id = FileId::of(&self.binary);
+        let child = command.spawn().with_context(|| format!("cannot start {}", self.binary.display()))?;
         let pid = i32::try_from(child.id())?;
         let Some(start) = start_time(pid) else {
             bail!("{} exited; {}", self.name, self.log_tail(state));
         };
-        let record = Record {
+        let record = PidFile {
             pid,
             start,
-            program: self.program.clone(),
+            program: self.binary.clone(),
             arguments: self.arguments.clone(),
-            file: file_started,
+            file: file_id,
             ready: Some(self.ready.clone()),
         };
-        state::write_json(&file(state, &self.name), &record)?;
+        state::write_json(&pid_file_path(state, &self.name), &record)?;
         Ok(true)
     }
 
@@ -174,16 +174,16 @@ impl Process {
         if let Some(namespace) = &self.namespace {
             wrappers.extend(["nsenter".to_owned(), format!("--net=/run/netns/{namespace}"), "--".to_owned()]);
         }
-        let Some((first, arguments)) = wrappers.split_first() else { return program::command(&self.program) };
-        let mut command = program::command(first);
-        command.args(arguments).arg(&self.program);
+        let Some((first, arguments)) = wrappers.split_first() else { return binaries::command(&self.binary) };
+        let mut command = binaries::command(first);
+        command.args(arguments).arg(&self.binary);
         command
     }
 
     /// Returns how the running process differs from this specification; `None` if it matches or is not running.
-    pub(crate) fn changed(&self, state: &State) -> Option<&'static str> {
-        let Record { program, arguments, file, .. } = running(state, &self.name)?;
-        let rebuilt = program != self.program || File::of(&self.program).is_some_and(|now| file != Some(now));
+    pub(crate) fn drift(&self, state: &State) -> Option<&'static str> {
+        let PidFile { program, arguments, file, .. } = running(state, &self.name)?;
+        let rebuilt = program != self.binary || FileId::of(&self.binary).is_some_and(|current| file != Some(current));
         match (file.is_some() && arguments != self.arguments, rebuilt) {
             (false, false) => None,
             (true, false) => Some("its flags changed"),
@@ -202,23 +202,23 @@ impl Process {
     }
 }
 
-/// The pid of a process of the instance, if it runs.
+/// The pid of a process of the instance, if it is running.
 pub(crate) fn pid(state: &State, name: &str) -> anyhow::Result<Option<i32>> {
     Ok(running(state, name).map(|r| r.pid))
 }
 
 /// The readiness check that was recorded when a process was started.
-pub(crate) fn readiness(state: &State, name: &str) -> Option<Ready> {
-    record(state, name)?.ready
+pub(crate) fn readiness(state: &State, name: &str) -> Option<ReadinessCheck> {
+    read_pid_file(state, name)?.ready
 }
 
-fn record(state: &State, name: &str) -> Option<Record> {
-    // If a power cut left the file unreadable, the process is still found by its mark.
-    state::read_json(&file(state, name)).ok().flatten()
+fn read_pid_file(state: &State, name: &str) -> Option<PidFile> {
+    // If a power failure left the file unreadable, the process is still found by its `STATE_DIR_ENV` variable.
+    state::read_json(&pid_file_path(state, name)).ok().flatten()
 }
 
-fn running(state: &State, name: &str) -> Option<Record> {
-    record(state, name).filter(|r| start_time(r.pid) == Some(r.start) && !is_foreign(state, name, r.pid))
+fn running(state: &State, name: &str) -> Option<PidFile> {
+    read_pid_file(state, name).filter(|r| start_time(r.pid) == Some(r.start) && !is_foreign(state, name, r.pid))
 }
 
 /// Whether a pid file was copied from another state directory that still owns the process.
@@ -226,32 +226,34 @@ fn is_foreign(state: &State, name: &str, pid: i32) -> bool {
     if signal::kill(Pid::from_raw(pid), None) == Err(nix::errno::Errno::EPERM) {
         return true;
     }
-    let owning = |root: &Path| State::existing(root).filter(|owner| record(owner, name).is_some_and(|r| r.pid == pid));
-    // The path of the open log file follows a rename; the mark does not.
+    let owner_at =
+        |root: &Path| State::existing(root).filter(|owner| read_pid_file(owner, name).is_some_and(|r| r.pid == pid));
+    // The path of the open log file follows a rename; the environment variable does not.
     let log = fs::read_link(format!("/proc/{pid}/fd/1")).unwrap_or_default();
-    let owner = log.ancestors().nth(2).and_then(owning).or_else(|| owning(&mark(pid)?));
+    let owner = log.ancestors().nth(2).and_then(owner_at).or_else(|| owner_at(&state_dir_of(pid)?));
     owner.is_some_and(|owner| owner.root() != state.root())
 }
 
 /// The state directory that a process was started from.
-fn mark(pid: i32) -> Option<PathBuf> {
+fn state_dir_of(pid: i32) -> Option<PathBuf> {
     let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
-    let value = environment.split(|b| *b == 0).find_map(|v| v.strip_prefix(MARK.as_bytes())?.strip_prefix(b"="))?;
+    let value =
+        environment.split(|b| *b == 0).find_map(|v| v.strip_prefix(STATE_DIR_ENV.as_bytes())?.strip_prefix(b"="))?;
     Some(OsStr::from_bytes(value).into())
 }
 
 /// The paths that the state directory had when its running processes were started, if it has moved since.
 pub(crate) fn former_roots(state: &State) -> anyhow::Result<BTreeSet<PathBuf>> {
-    let roots = names(state)?.into_iter().filter_map(|name| mark(running(state, &name)?.pid));
+    let roots = names(state)?.into_iter().filter_map(|name| state_dir_of(running(state, &name)?.pid));
     Ok(roots.filter(|root| root != state.root()).collect())
 }
 
 /// The pid and start time of every process that was started from `root`, with or without a pid file.
 pub(crate) fn started_from(root: &Path) -> anyhow::Result<Vec<(i32, u64)>> {
-    let own = i32::try_from(std::process::id())?;
+    let self_pid = i32::try_from(std::process::id())?;
     let pids = fs::read_dir("/proc").context("/proc")?.flatten().filter_map(|e| e.file_name().to_str()?.parse().ok());
-    let marked = pids.filter(|pid| *pid != own && mark(*pid).as_deref() == Some(root));
-    Ok(marked.filter_map(|pid| Some((pid, start_time(pid)?))).collect())
+    let matching = pids.filter(|pid| *pid != self_pid && state_dir_of(*pid).as_deref() == Some(root));
+    Ok(matching.filter_map(|pid| Some((pid, start_time(pid)?))).collect())
 }
 
 /// The service of a process: its name without the number.
@@ -278,13 +280,13 @@ pub(crate) fn names(state: &State) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// How many processes of the instance run.
+/// The number of the instance's processes that are running.
 pub(crate) fn count(state: &State) -> anyhow::Result<usize> {
     Ok(names(state)?.iter().filter(|name| running(state, name).is_some()).count())
 }
 
-/// Whether any process of the instance runs.
-pub(crate) fn runs_any(state: &State) -> anyhow::Result<bool> {
+/// Whether any process of the instance is running.
+pub(crate) fn any_running(state: &State) -> anyhow::Result<bool> {
     Ok(count(state)? > 0)
 }
 
@@ -300,15 +302,15 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
     }
     let deadline = Instant::now() + STOP_GRACE;
     while Instant::now() < deadline && running.iter().any(|(name, _)| matches!(pid(state, name), Ok(Some(_)))) {
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    for (name, known) in running {
-        if pid(state, &name)? == Some(known) {
-            signal(known, Signal::SIGKILL)?;
+    for (name, original_pid) in running {
+        if pid(state, &name)? == Some(original_pid) {
+            signal(original_pid, Signal::SIGKILL)?;
         }
     }
     for name in names {
-        let file = file(state, name);
+        let file = pid_file_path(state, name);
         match fs::remove_file(&file) {
             Err(e) if e.kind() != std::io::ErrorKind::NotFound => bail!("{}: {e}", file.display()),
             _ => {}
@@ -319,21 +321,21 @@ pub(crate) fn stop(state: &State, names: &[String]) -> anyhow::Result<()> {
 
 /// Stops the instance's processes that have no pid file, because `up` was killed before writing it. Returns their
 /// count.
-pub(crate) fn stop_strays(state: &State) -> anyhow::Result<usize> {
-    let strays = started_from(state.root())?;
-    let runs = |(pid, start): &&(i32, u64)| start_time(*pid) == Some(*start);
-    for (pid, _) in &strays {
+pub(crate) fn stop_orphans(state: &State) -> anyhow::Result<usize> {
+    let orphans = started_from(state.root())?;
+    let is_alive = |(pid, start): &&(i32, u64)| start_time(*pid) == Some(*start);
+    for (pid, _) in &orphans {
         // A shim without its containerd has nothing to clean up, and ignores SIGTERM.
         signal(*pid, if is_shim(*pid) { Signal::SIGKILL } else { Signal::SIGTERM })?;
     }
     let deadline = Instant::now() + STOP_GRACE;
-    while Instant::now() < deadline && strays.iter().any(|stray| runs(&stray)) {
-        std::thread::sleep(POLL);
+    while Instant::now() < deadline && orphans.iter().any(|orphan| is_alive(&orphan)) {
+        std::thread::sleep(POLL_INTERVAL);
     }
-    for (pid, _) in strays.iter().filter(runs) {
+    for (pid, _) in orphans.iter().filter(is_alive) {
         signal(*pid, Signal::SIGKILL)?;
     }
-    Ok(strays.len())
+    Ok(orphans.len())
 }
 
 fn is_shim(pid: i32) -> bool {
@@ -341,7 +343,7 @@ fn is_shim(pid: i32) -> bool {
 }
 
 /// Whether the process exists and is not a zombie.
-pub(crate) fn runs(pid: i32) -> bool {
+pub(crate) fn is_running(pid: i32) -> bool {
     start_time(pid).is_some()
 }
 
@@ -350,7 +352,7 @@ pub(crate) fn terminate(pid: i32) -> anyhow::Result<()> {
     signal(pid, Signal::SIGTERM)
 }
 
-/// Sends SIGHUP to a process of the instance, if it runs.
+/// Sends SIGHUP to a process of the instance, if it is running.
 pub(crate) fn reload(state: &State, name: &str) -> anyhow::Result<()> {
     pid(state, name)?.map_or(Ok(()), |pid| signal(pid, Signal::SIGHUP))
 }
@@ -367,7 +369,7 @@ fn signal(pid: i32, signal: Signal) -> anyhow::Result<()> {
     }
 }
 
-fn file(state: &State, name: &str) -> PathBuf {
+fn pid_file_path(state: &State, name: &str) -> PathBuf {
     state.pids().join(format!("{name}.json"))
 }
 
@@ -386,15 +388,15 @@ fn start_time(pid: i32) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn sleeper(program: &str, argument: &str) -> Process {
+    fn sleeper(binary: &str, argument: &str) -> Process {
         Process {
             name: "sleeper".into(),
-            program: program.into(),
+            binary: binary.into(),
             arguments: vec![argument.into()],
             environment: vec![],
             namespace: None,
             niceness: 0,
-            ready: Ready::Tcp(1),
+            ready: ReadinessCheck::Tcp(1),
         }
     }
 
@@ -415,19 +417,19 @@ mod tests {
     fn changed_flags_and_rebuilt_binaries_are_detected() {
         let directory = tempfile::tempdir().unwrap();
         let state = State::open(&directory.path().join("state")).unwrap();
-        let program = directory.path().join("program").display().to_string();
-        fs::copy("/bin/sleep", &program).unwrap();
-        let started = sleeper(&program, "600");
-        assert_eq!(started.changed(&state), None, "none runs");
+        let binary = directory.path().join("program").display().to_string();
+        fs::copy("/bin/sleep", &binary).unwrap();
+        let started = sleeper(&binary, "600");
+        assert_eq!(started.drift(&state), None, "the process is not running");
         started.start(&state).unwrap();
-        assert_eq!(started.changed(&state), None);
-        assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags changed"));
+        assert_eq!(started.drift(&state), None);
+        assert_eq!(sleeper(&binary, "601").drift(&state), Some("its flags changed"));
         fs::copy("/bin/sleep", directory.path().join("new")).unwrap();
-        fs::rename(directory.path().join("new"), &program).unwrap();
-        assert_eq!(started.changed(&state), Some("its binary changed"));
-        assert_eq!(sleeper(&program, "601").changed(&state), Some("its flags and its binary changed"));
-        fs::remove_file(&program).unwrap();
-        assert_eq!(started.changed(&state), None, "there is nothing to start in its place");
+        fs::rename(directory.path().join("new"), &binary).unwrap();
+        assert_eq!(started.drift(&state), Some("its binary changed"));
+        assert_eq!(sleeper(&binary, "601").drift(&state), Some("its flags and its binary changed"));
+        fs::remove_file(&binary).unwrap();
+        assert_eq!(started.drift(&state), None, "a missing binary is not a change");
         stop(&state, &names(&state).unwrap()).unwrap();
     }
 
@@ -437,11 +439,11 @@ mod tests {
         let (state, other) = (State::open(directory.path()).unwrap(), State::open(other.path()).unwrap());
         sleeper("/bin/sleep", "600").start(&state).unwrap();
         sleeper("/bin/sleep", "600").start(&other).unwrap();
-        let lost = pid(&state, "sleeper").unwrap().unwrap();
-        fs::remove_file(file(&state, "sleeper")).unwrap();
-        assert_eq!(stop_strays(&state).unwrap(), 1);
-        assert_eq!(start_time(lost), None);
-        assert!(pid(&other, "sleeper").unwrap().is_some(), "another instance's stays");
+        let orphan_pid = pid(&state, "sleeper").unwrap().unwrap();
+        fs::remove_file(pid_file_path(&state, "sleeper")).unwrap();
+        assert_eq!(stop_orphans(&state).unwrap(), 1);
+        assert_eq!(start_time(orphan_pid), None);
+        assert!(pid(&other, "sleeper").unwrap().is_some(), "another instance's process must keep running");
         stop(&other, &names(&other).unwrap()).unwrap();
     }
 
@@ -451,7 +453,7 @@ mod tests {
         let [original, copy, moved] = ["a", "b", "c"].map(|name| State::open(&directory.path().join(name)).unwrap());
         sleeper("/bin/sleep", "600").start(&original).unwrap();
         fs::create_dir(copy.pids()).unwrap();
-        fs::copy(file(&original, "sleeper"), file(&copy, "sleeper")).unwrap();
+        fs::copy(pid_file_path(&original, "sleeper"), pid_file_path(&copy, "sleeper")).unwrap();
         let counts = || [&original, &copy, &moved].map(|state| count(state).unwrap());
         assert_eq!(counts(), [1, 0, 0]);
         fs::rename(original.root(), moved.root()).unwrap();
@@ -468,7 +470,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let state = State::open(directory.path()).unwrap();
         fs::create_dir_all(state.pids()).unwrap();
-        let record = Record {
+        let record = PidFile {
             pid: i32::try_from(std::process::id()).unwrap(),
             start: 1,
             program: "/x".into(),
@@ -476,7 +478,7 @@ mod tests {
             file: None,
             ready: None,
         };
-        state::write_json(&file(&state, "old"), &record).unwrap();
+        state::write_json(&pid_file_path(&state, "old"), &record).unwrap();
         assert_eq!(pid(&state, "old").unwrap(), None);
         stop(&state, &["old".into()]).unwrap();
     }

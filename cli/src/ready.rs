@@ -8,13 +8,13 @@ use tokio::net::TcpStream;
 
 use crate::{
     cri,
-    process::{self, POLL, Process, Ready},
+    process::{self, POLL_INTERVAL, Process, ReadinessCheck},
     request,
     state::State,
 };
 
 /// The timeout of one check.
-pub(crate) const ATTEMPT: Duration = Duration::from_secs(2);
+pub(crate) const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Waits until `process` is ready. It may depend on any of `started`, so the wait fails as soon as one of them exits.
 pub(crate) async fn wait(
@@ -23,16 +23,16 @@ pub(crate) async fn wait(
     state: &State,
     timeout: Duration,
 ) -> anyhow::Result<()> {
-    let ready = until(&process.name, started, state, timeout, async || check(&process.ready).await).await;
+    let ready = poll_until(&process.name, started, state, timeout, async || check(&process.ready).await).await;
     match ready {
-        Err(error) if all_run(started, state).is_ok() => bail!("{error:#}; {}", process.log_tail(state)),
+        Err(error) if ensure_running(started, state).is_ok() => bail!("{error:#}; {}", process.log_tail(state)),
         ready => ready,
     }
 }
 
 /// Polls `check` until it passes, the timeout expires or one of `started` exits.
-pub(crate) async fn until(
-    what: &str,
+pub(crate) async fn poll_until(
+    name: &str,
     started: &[&Process],
     state: &State,
     timeout: Duration,
@@ -40,16 +40,16 @@ pub(crate) async fn until(
 ) -> anyhow::Result<()> {
     let start = Instant::now();
     loop {
-        all_run(started, state)?;
+        ensure_running(started, state)?;
         let Err(error) = check().await else { return Ok(()) };
-        ensure!(start.elapsed() < timeout, "{what} is not ready after {} s: {error:#}", timeout.as_secs());
+        ensure!(start.elapsed() < timeout, "{name} is not ready after {} s: {error:#}", timeout.as_secs());
         // Back off, so that polling does not starve a slow machine.
-        tokio::time::sleep((start.elapsed() / 20).clamp(POLL, POLL * 25)).await;
+        tokio::time::sleep((start.elapsed() / 20).clamp(POLL_INTERVAL, POLL_INTERVAL * 25)).await;
     }
 }
 
 /// Checks that none of the processes has exited.
-pub(crate) fn all_run(started: &[&Process], state: &State) -> anyhow::Result<()> {
+pub(crate) fn ensure_running(started: &[&Process], state: &State) -> anyhow::Result<()> {
     for process in started {
         ensure!(process::pid(state, &process.name)?.is_some(), "{} exited; {}", process.name, process.log_tail(state));
     }
@@ -57,21 +57,23 @@ pub(crate) fn all_run(started: &[&Process], state: &State) -> anyhow::Result<()>
 }
 
 /// Runs one readiness check.
-pub(crate) async fn check(ready: &Ready) -> anyhow::Result<()> {
+pub(crate) async fn check(ready: &ReadinessCheck) -> anyhow::Result<()> {
     let attempt = async {
         let readyz = http::Request::get("/readyz").body(Bytes::new())?;
         let response = match ready {
-            Ready::Tcp(port) => return Ok(TcpStream::connect(("127.0.0.1", *port)).await.map(drop)?),
-            Ready::Socket(path) => return cri::ping(path).await,
-            Ready::Http(address, port) => request::send(TcpStream::connect((*address, *port)).await?, readyz).await?,
-            Ready::Https(port, ca) => request::send(request::connect_tls(*port, ca).await?, readyz).await?,
+            ReadinessCheck::Tcp(port) => return Ok(TcpStream::connect(("127.0.0.1", *port)).await.map(drop)?),
+            ReadinessCheck::Socket(path) => return cri::ping(path).await,
+            ReadinessCheck::Http(address, port) => {
+                request::send(TcpStream::connect((*address, *port)).await?, readyz).await?
+            }
+            ReadinessCheck::Https(port, ca) => request::send(request::connect_tls(*port, ca).await?, readyz).await?,
         };
         let body = String::from_utf8_lossy(response.body());
         let failed: Vec<&str> = body.lines().filter(|line| !line.starts_with("[+]")).collect();
         ensure!(response.status().is_success(), "/readyz: {}: {}", response.status(), failed.join("; "));
         Ok(())
     };
-    tokio::time::timeout(ATTEMPT, attempt).await.ok().context("no response")?
+    tokio::time::timeout(CHECK_TIMEOUT, attempt).await.ok().context("no response")?
 }
 
 #[cfg(test)]
@@ -84,18 +86,19 @@ mod tests {
         let state = State::open(directory.path()).unwrap();
         let sleeper = Process {
             name: "kubelet-1".into(),
-            program: "/bin/sleep".into(),
+            binary: "/bin/sleep".into(),
             arguments: vec!["600".into()],
             environment: vec![],
             namespace: None,
             niceness: 0,
-            ready: Ready::Tcp(1),
+            ready: ReadinessCheck::Tcp(1),
         };
         sleeper.start(&state).unwrap();
-        all_run(&[&sleeper], &state).unwrap();
+        ensure_running(&[&sleeper], &state).unwrap();
         process::kill(process::pid(&state, "kubelet-1").unwrap().unwrap()).unwrap();
-        let waited = until("node-1", &[&sleeper], &state, Duration::from_secs(20), async || bail!("not yet")).await;
-        let (error, log) = (waited.unwrap_err().to_string(), state.log("kubelet-1").display().to_string());
+        let result =
+            poll_until("node-1", &[&sleeper], &state, Duration::from_secs(20), async || bail!("not yet")).await;
+        let (error, log) = (result.unwrap_err().to_string(), state.log("kubelet-1").display().to_string());
         assert!(error.starts_with("kubelet-1 exited") && error.contains(&log), "{error}");
     }
 }

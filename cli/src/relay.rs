@@ -1,8 +1,8 @@
 //! `trireme relay` (internal): makes services on the host's loopback interface reachable from nodes and Pods.
 //!
 //! It listens inside each node's network namespace on the address that the service has on the host, so that
-//! `/etc/resolv.conf`, URLs and certificates are valid there unchanged. Pods have their own loopback interface, and reach
-//! the resolver at the bridge address instead.
+//! `/etc/resolv.conf`, URLs and certificates are valid there unchanged. Pods have their own loopback interface, and
+//! reach the resolver at the bridge address instead.
 
 use std::{
     fs::File,
@@ -23,9 +23,9 @@ use tokio::{
 const DNS_PORT: u16 = 53;
 const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Concurrent connections or queries per listener.
-const LIMIT: usize = 256;
-/// The pause after a failed accept or receive, such as when file descriptors run out.
-const BACKOFF: Duration = Duration::from_millis(100);
+const MAX_CONCURRENCY: usize = 256;
+/// The delay after a failed accept or receive, such as when file descriptors run out.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The command line, which `up` generates.
 #[derive(clap::Args)]
@@ -63,12 +63,12 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
                 // `localhost` has two addresses, and the service may listen on only one.
                 let others = options.tcp.iter().filter(|other| other.port() == address.port() && *other != address);
                 let targets: Vec<_> = std::iter::once(address).chain(others).copied().collect();
-                tolerate(*address, listen_tcp(*address, targets.into()))?;
+                skip_if_unbindable(*address, listen_tcp(*address, targets.into()))?;
             }
             anyhow::Ok(())
         };
-        let bound = std::thread::scope(|scope| scope.spawn(bind).join());
-        bound.map_err(|_| anyhow!("thread panicked")).flatten().with_context(|| format!("namespace {namespace}"))?;
+        let result = std::thread::scope(|scope| scope.spawn(bind).join());
+        result.map_err(|_| anyhow!("thread panicked")).flatten().with_context(|| format!("namespace {namespace}"))?;
     }
     runtime.block_on(async {
         if !resolvers.is_empty() {
@@ -77,36 +77,37 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
         let health = TcpListener::bind((Ipv4Addr::LOCALHOST, options.health_port)).await.context("health port")?;
         loop {
             if health.accept().await.is_err() {
-                tokio::time::sleep(BACKOFF).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     })
 }
 
-/// Skips an address that is already served, as by a resolver bound to all interfaces, or that needs disabled IPv6.
-fn tolerate(address: SocketAddr, bound: io::Result<()>) -> anyhow::Result<()> {
-    match bound {
+/// Skips an address that is already in use (for example by a resolver bound to all interfaces), or an IPv6 address when
+/// IPv6 is disabled.
+fn skip_if_unbindable(address: SocketAddr, result: io::Result<()>) -> anyhow::Result<()> {
+    match result {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse || address.is_ipv6() => {
             eprintln!("not relaying {address}: {error}");
             Ok(())
         }
-        bound => bound.with_context(|| format!("failed to listen on {address}")),
+        result => result.with_context(|| format!("failed to listen on {address}")),
     }
 }
 
 fn listen_dns(address: SocketAddr, resolvers: &[SocketAddr]) -> anyhow::Result<()> {
-    tolerate(address, listen_udp(address, resolvers.into()))?;
-    tolerate(address, listen_tcp(address, resolvers.into()))
+    skip_if_unbindable(address, listen_udp(address, resolvers.into()))?;
+    skip_if_unbindable(address, listen_tcp(address, resolvers.into()))
 }
 
 fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>) -> io::Result<()> {
     let listener = std::net::TcpListener::bind(address)?;
     listener.set_nonblocking(true)?;
-    let (listener, permits) = (TcpListener::from_std(listener)?, Arc::new(Semaphore::new(LIMIT)));
+    let (listener, permits) = (TcpListener::from_std(listener)?, Arc::new(Semaphore::new(MAX_CONCURRENCY)));
     tokio::spawn(async move {
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((mut client, _)) = listener.accept().await else {
-                tokio::time::sleep(BACKOFF).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
             let targets = targets.clone();
@@ -126,12 +127,12 @@ fn listen_tcp(address: SocketAddr, targets: Arc<[SocketAddr]>) -> io::Result<()>
 fn listen_udp(address: SocketAddr, resolvers: Arc<[SocketAddr]>) -> io::Result<()> {
     let socket = std::net::UdpSocket::bind(address)?;
     socket.set_nonblocking(true)?;
-    let (socket, permits) = (Arc::new(UdpSocket::from_std(socket)?), Arc::new(Semaphore::new(LIMIT)));
+    let (socket, permits) = (Arc::new(UdpSocket::from_std(socket)?), Arc::new(Semaphore::new(MAX_CONCURRENCY)));
     tokio::spawn(async move {
         let mut buffer = vec![0; u16::MAX.into()];
         while let Ok(permit) = permits.clone().acquire_owned().await {
             let Ok((length, client)) = socket.recv_from(&mut buffer).await else {
-                tokio::time::sleep(BACKOFF).await;
+                tokio::time::sleep(RETRY_DELAY).await;
                 continue;
             };
             let (query, socket, resolvers) = (buffer[..length].to_vec(), socket.clone(), resolvers.clone());
@@ -140,7 +141,7 @@ fn listen_udp(address: SocketAddr, resolvers: Arc<[SocketAddr]>) -> io::Result<(
                 for resolver in resolvers.iter() {
                     if let Ok(response) = exchange(&query, *resolver).await {
                         // DNS clients retry.
-                        let _lost = socket.send_to(&response, client).await;
+                        let _ignored = socket.send_to(&response, client).await;
                         return;
                     }
                 }

@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Entries that do not count as a directory's contents.
-const IGNORED: [&str; 2] = ["lost+found", "lock"];
+const IGNORED_ENTRIES: [&str; 2] = ["lost+found", "lock"];
 
 /// The command line.
 #[derive(clap::Args)]
@@ -75,14 +75,14 @@ fn restore_state_directory(options: &Options) -> anyhow::Result<()> {
     let dir = options.state_dir.as_path();
     ensure_empty(&[dir])?;
     let flag = format!("--state-dir {}", shell::quoted(dir));
-    let is_idle = process::started_from(State::lost(dir)?.root())?.is_empty();
+    let is_idle = process::started_from(State::deleted(dir)?.root())?.is_empty();
     ensure!(is_idle, "the cluster that was in {} is still running; stop it with `trireme down {flag}`", dir.display());
     let backup = Backup::read(options)?;
 
     let state = State::open(dir)?;
-    let _lock = lock::take(state.root())?;
+    let _lock = lock::acquire(state.root())?;
     let members: Vec<_> = (1..=options.store_members).map(|n| state.data(&format!("store-{n}"))).collect();
-    fill(&[dir], || {
+    populate(&[dir], || {
         backup.write(&state.pki(), &members)?;
         up::record_restored(&state, options.store_members)
     })?;
@@ -97,7 +97,7 @@ fn restore_directories(options: &Options, pki: &Path) -> anyhow::Result<()> {
     ensure!(BTreeSet::from_iter(&dirs).len() == dirs.len(), "--data-dirs and --pki-dir name a directory twice");
     ensure_empty(&dirs)?;
     let backup = Backup::read(options)?;
-    fill(&dirs, || backup.write(pki, members))?;
+    populate(&dirs, || backup.write(pki, members))?;
     terminal::line(format_args!("restored {backup}"))
 }
 
@@ -128,12 +128,12 @@ impl std::fmt::Display for Backup {
     }
 }
 
-/// More revisions than any cluster can have written since the backup. It grows with time, so that a second restore of the
-/// same backup is also ahead of the first.
+/// More revisions than any cluster can have written since the backup. It grows with time, so that a second restore of
+/// the same backup is also ahead of the first.
 fn revision_bump(created: Timestamp, now: Timestamp) -> i64 {
-    const MINIMUM: i64 = 1_000_000_000;
+    const MIN_BUMP: i64 = 1_000_000_000;
     const PER_SECOND: i64 = 100_000;
-    MINIMUM + PER_SECOND * now.duration_since(created).as_secs().max(0)
+    MIN_BUMP + PER_SECOND * now.duration_since(created).as_secs().max(0)
 }
 
 fn open(path: &Path) -> io::Result<Box<dyn Read>> {
@@ -144,8 +144,8 @@ fn open(path: &Path) -> io::Result<Box<dyn Read>> {
     Ok(Box::new(ProgressBar::new(file.metadata()?.len()).wrap_read(file)))
 }
 
-/// Fills empty directories, and empties them again on failure: a partial restore must not look like a cluster.
-fn fill(dirs: &[&Path], write: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
+/// Populates empty directories, and empties them again on failure: a partial restore must not look like a cluster.
+fn populate(dirs: &[&Path], write: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<()> {
     ensure_empty(dirs)?;
     write().inspect_err(|_| {
         for path in dirs.iter().flat_map(|dir| contents(dir).unwrap_or_default()) {
@@ -170,6 +170,6 @@ fn contents(dir: &Path) -> io::Result<Vec<PathBuf>> {
         entries => entries?,
     };
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
-    paths.retain(|path| !IGNORED.iter().any(|name| path.ends_with(name)));
+    paths.retain(|path| !IGNORED_ENTRIES.iter().any(|name| path.ends_with(name)));
     Ok(paths)
 }

@@ -18,11 +18,11 @@ impl FromStr for Setting {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wanted = || "SERVICE.FLAG=VALUE, such as controllers.node-monitor-grace-period=20s".to_owned();
-        let (name, value) = text.split_once('=').ok_or_else(wanted)?;
-        let (service, flag) = name.split_once('.').ok_or_else(wanted)?;
+        let usage = || "SERVICE.FLAG=VALUE, such as controllers.node-monitor-grace-period=20s".to_owned();
+        let (name, value) = text.split_once('=').ok_or_else(usage)?;
+        let (service, flag) = name.split_once('.').ok_or_else(usage)?;
         if service.is_empty() || flag.is_empty() {
-            return Err(wanted());
+            return Err(usage());
         }
         let flag = flag.trim_start_matches('-').to_owned();
         Ok(Self { service: service.to_owned(), flag, value: value.to_owned() })
@@ -44,12 +44,12 @@ impl Setting {
 /// A setting names an unknown service.
 pub(crate) fn apply(settings: &[Setting], processes: &mut [Process]) -> anyhow::Result<()> {
     for setting in settings {
-        let mut known = false;
+        let mut matched = false;
         for process in processes.iter_mut().filter(|p| service(&p.name) == setting.service) {
             setting.apply(&mut process.arguments);
-            known = true;
+            matched = true;
         }
-        if !known {
+        if !matched {
             bail!("--set {}.{}: no service named {} is started", setting.service, setting.flag, setting.service);
         }
     }
@@ -59,17 +59,17 @@ pub(crate) fn apply(settings: &[Setting], processes: &mut [Process]) -> anyhow::
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::process::Ready;
+    use crate::process::ReadinessCheck;
 
     fn process(name: &str, argument: &str) -> Process {
         Process {
             name: name.to_owned(),
-            program: "/bin/true".into(),
+            binary: "/bin/true".into(),
             arguments: vec![argument.to_owned(), "--leader-elect=true".to_owned()],
             environment: vec![],
             namespace: None,
             niceness: 0,
-            ready: Ready::Tcp(1),
+            ready: ReadinessCheck::Tcp(1),
         }
     }
 
@@ -85,8 +85,8 @@ mod tests {
 
     #[test]
     fn a_service_that_is_not_started_is_rejected_by_name() {
-        let rejected = apply(&["kublet.max-pods=50".parse().unwrap()], &mut [process("kubelet", "")]);
-        assert_eq!(rejected.unwrap_err().to_string(), "--set kublet.max-pods: no service named kublet is started");
+        let result = apply(&["kublet.max-pods=50".parse().unwrap()], &mut [process("kubelet", "")]);
+        assert_eq!(result.unwrap_err().to_string(), "--set kublet.max-pods: no service named kublet is started");
     }
 
     #[test]

@@ -5,8 +5,8 @@ use std::path::Path;
 /// Quotes a path as one shell word.
 pub(crate) fn quoted(path: &Path) -> String {
     let path = path.display().to_string();
-    let plain = |c: char| c.is_alphanumeric() || "/._-+:,@%=".contains(c);
-    if !path.is_empty() && path.chars().all(plain) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
+    let is_safe = |c: char| c.is_alphanumeric() || "/._-+:,@%=".contains(c);
+    if !path.is_empty() && path.chars().all(is_safe) { path } else { format!("'{}'", path.replace('\'', r"'\''")) }
 }
 
 #[cfg(test)]
@@ -14,11 +14,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_with_blanks_is_quoted_and_a_plain_one_is_not() {
-        for (path, word) in
+    fn quotes_paths_only_when_needed() {
+        for (path, expected) in
             [("/srv/a-b_c.1", "/srv/a-b_c.1"), ("/my state/x", "'/my state/x'"), ("/it's/$HOME", r"'/it'\''s/$HOME'")]
         {
-            assert_eq!(quoted(Path::new(path)), word);
+            assert_eq!(quoted(Path::new(path)), expected);
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The order in which processes stop. A process stops before those that it writes through, so workers can release their
-//! shard leases.
+//! The order in which processes stop. A process stops before its dependencies, so workers can release their shard
+//! leases.
 
 /// Groups the processes into stages, in stop order.
 pub(crate) fn stages(names: &[String]) -> [Vec<String>; 3] {
@@ -23,8 +23,8 @@ mod tests {
     #[test]
     fn a_service_stops_after_its_clients() {
         let names = ["apiserver", "controllers", "nats", "store-1", "kubelet-1"].map(str::to_owned);
-        let [first, then, last] = stages(&names);
-        assert_eq!((first, then), (vec!["controllers".to_owned(), "kubelet-1".into()], vec!["apiserver".to_owned()]));
+        let [first, second, last] = stages(&names);
+        assert_eq!((first, second), (vec!["controllers".to_owned(), "kubelet-1".into()], vec!["apiserver".to_owned()]));
         assert_eq!(last, ["nats", "store-1"]);
     }
 }

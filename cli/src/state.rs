@@ -33,7 +33,7 @@ use sha2::{Digest as _, Sha256};
 /// The default state directory.
 pub(crate) const STATE_DIR: &str = ".trireme";
 /// Runtime files of all instances on this host.
-pub(crate) const RUN: &str = "/run/trireme";
+pub(crate) const RUN_DIR: &str = "/run/trireme";
 
 /// The state directory.
 #[derive(Debug, Clone)]
@@ -56,11 +56,11 @@ pub(crate) struct Instance {
     pub(crate) nodes: BTreeMap<u8, bool>,
     /// Whether a full `up` has ever succeeded; after that, the examples belong to the user. Files from earlier versions
     /// lack this field, and count as true.
-    #[serde(default = "yes")]
+    #[serde(default = "default_true")]
     pub(crate) was_up: bool,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
@@ -80,9 +80,9 @@ impl Instance {
         if self.nodes.get(&n).copied().unwrap_or_default() { self.host_address() } else { self.address(n + 1) }
     }
 
-    fn address(&self, last: u8) -> Ipv4Addr {
+    fn address(&self, last_octet: u8) -> Ipv4Addr {
         let [a, b, c] = self.network;
-        Ipv4Addr::new(a, b, c, last)
+        Ipv4Addr::new(a, b, c, last_octet)
     }
 
     /// The network namespace of node `n`.
@@ -99,12 +99,12 @@ impl Instance {
 impl State {
     /// Opens the state directory at `root`, creating it if needed.
     pub(crate) fn open(root: &Path) -> anyhow::Result<Self> {
-        let make = || -> io::Result<()> {
+        let create = || -> io::Result<()> {
             fs::create_dir_all(root)?;
             // Other users must not read the store's data or the Pods' volumes.
             fs::set_permissions(root, fs::Permissions::from_mode(0o700))
         };
-        make().with_context(|| format!("failed to create the state directory {}", root.display()))?;
+        create().with_context(|| format!("failed to create the state directory {}", root.display()))?;
         Ok(Self { root: root.canonicalize().with_context(|| root.display().to_string())? })
     }
 
@@ -114,16 +114,17 @@ impl State {
     }
 
     /// The deleted state directory at `root`, whose path still determines the instance's ID.
-    pub(crate) fn lost(root: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn deleted(root: &Path) -> anyhow::Result<Self> {
         let root = std::path::absolute(root).with_context(|| root.display().to_string())?;
         // Canonicalize the closest ancestor that still exists.
-        let above = root.ancestors().skip(1).find_map(|a| Some((a.canonicalize().ok()?, root.strip_prefix(a).ok()?)));
-        let root = above.map(|(above, below)| above.join(below)).unwrap_or_else(|| root.clone());
+        let existing =
+            root.ancestors().skip(1).find_map(|a| Some((a.canonicalize().ok()?, root.strip_prefix(a).ok()?)));
+        let root = existing.map(|(ancestor, relative)| ancestor.join(relative)).unwrap_or_else(|| root.clone());
         Ok(Self { root })
     }
 
     /// The directory's location before it was moved, exactly as it was recorded.
-    pub(crate) fn former(root: PathBuf) -> Self {
+    pub(crate) fn moved_from(root: PathBuf) -> Self {
         Self { root }
     }
 
@@ -169,8 +170,8 @@ impl State {
     }
 
     /// The directory for sockets and other files that do not survive a reboot. It is short, as socket paths must be.
-    pub(crate) fn run(&self) -> PathBuf {
-        PathBuf::from(RUN).join(self.id())
+    pub(crate) fn run_dir(&self) -> PathBuf {
+        PathBuf::from(RUN_DIR).join(self.id())
     }
 
     /// The instance's ID, derived from its path. It names host resources only; stored data must not depend on it.
@@ -249,14 +250,14 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_instance_keeps_its_id() {
+    fn id_survives_deletion_of_the_state_directory() {
         let directory = tempfile::tempdir().unwrap();
         let link = directory.path().join("link");
         fs::create_dir(directory.path().join("real")).unwrap();
         std::os::unix::fs::symlink("real", &link).unwrap();
-        let known = State::open(&link.join("a/state")).unwrap().id();
+        let id = State::open(&link.join("a/state")).unwrap().id();
         fs::remove_dir_all(directory.path().join("real/a")).unwrap();
         assert!(State::existing(&link.join("a/state")).is_none());
-        assert_eq!(State::lost(&link.join("a/state")).unwrap().id(), known);
+        assert_eq!(State::deleted(&link.join("a/state")).unwrap().id(), id);
     }
 }

@@ -1,4 +1,5 @@
-//! `trireme status`: the processes, controller workers, nodes and endpoints of an instance, and whether they are healthy.
+//! `trireme status`: the processes, controller workers, nodes and endpoints of an instance, and whether they are
+//! healthy.
 
 use std::{path::PathBuf, process::ExitCode};
 
@@ -84,10 +85,10 @@ struct NodeStatus {
 
 /// Prints the report. Takes no lock, so it also works while `up` is running.
 pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
-    let state = State::existing(&options.state_dir).map_or_else(|| State::lost(&options.state_dir), Ok)?;
+    let state = State::existing(&options.state_dir).map_or_else(|| State::deleted(&options.state_dir), Ok)?;
     let report = tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(inspect(&state))?;
     terminal::line(match options.output {
-        Format::Text => terminal::plain(&render(&report)),
+        Format::Text => terminal::sanitize(&render(&report)),
         Format::Json => serde_json::to_string_pretty(&report)?,
     })?;
     Ok(ExitCode::from(match report.status {
@@ -100,7 +101,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<ExitCode> {
 async fn inspect(state: &State) -> anyhow::Result<Report> {
     let mut report = Report { state_dir: state.root().to_owned(), ..Report::default() };
     let Some(instance) = state.instance()? else { return Ok(report) };
-    if !process::runs_any(state)? {
+    if !process::any_running(state)? {
         return Ok(Report { status: ClusterStatus::Stopped, ..report });
     }
     if instance.id != state.id() {
@@ -132,7 +133,7 @@ async fn inspect(state: &State) -> anyhow::Result<Report> {
 }
 
 async fn get(admin: &Admin, path: &str) -> anyhow::Result<Value> {
-    tokio::time::timeout(ready::ATTEMPT * 2, admin.get(path)).await.context("no response").flatten()
+    tokio::time::timeout(ready::CHECK_TIMEOUT * 2, admin.get(path)).await.context("no response").flatten()
 }
 
 async fn worker_shares(admin: &Admin) -> anyhow::Result<Vec<Share>> {
@@ -159,7 +160,7 @@ fn add_nodes(report: &mut Report, list: &Value) {
         let name = node["metadata"]["name"].as_str().unwrap_or_default().to_owned();
         let mut addresses = node["status"]["addresses"].as_array().into_iter().flatten();
         let address = addresses.find(|a| a["type"] == "InternalIP").and_then(|a| a["address"].as_str());
-        let problem = admin::condition(node, "Ready").err();
+        let problem = admin::check_condition(node, "Ready").err();
         let status = if problem.is_none() { Health::Ready } else { Health::NotReady };
         report.problems.extend(problem.map(|problem| format!("{name}: {problem}")));
         report.nodes.push(NodeStatus { name, status, address: address.map(str::to_owned) });

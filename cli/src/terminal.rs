@@ -1,4 +1,4 @@
-//! Terminal output. A closed pipe is not an error, and control characters in foreign text are escaped.
+//! Terminal output. A closed pipe is not an error, and control characters in untrusted text are replaced.
 
 use std::{
     fmt::Display,
@@ -8,10 +8,10 @@ use std::{
 /// Writes a line to standard output. If the reader has closed the pipe, as `head` does, the error is ignored and the
 /// command finishes normally.
 pub(crate) fn line(text: impl Display) -> anyhow::Result<()> {
-    written(writeln!(io::stdout(), "{text}"))
+    ignore_broken_pipe(writeln!(io::stdout(), "{text}"))
 }
 
-fn written(result: io::Result<()>) -> anyhow::Result<()> {
+fn ignore_broken_pipe(result: io::Result<()>) -> anyhow::Result<()> {
     match result {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => Err(error.into()),
         _ => Ok(()),
@@ -19,9 +19,9 @@ fn written(result: io::Result<()>) -> anyhow::Result<()> {
 }
 
 /// Sanitizes control characters in text from objects and servers, except newlines and tabs.
-pub(crate) fn plain(text: &str) -> String {
-    let is_order = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
-    text.chars().map(|c| if is_order(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
+pub(crate) fn sanitize(text: &str) -> String {
+    let is_unsafe = |c: char| c.is_control() && !matches!(c, '\n' | '\t');
+    text.chars().map(|c| if is_unsafe(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
 
 #[cfg(test)]
@@ -30,12 +30,12 @@ mod tests {
 
     #[test]
     fn only_a_broken_pipe_is_ignored() {
-        assert!(written(Err(ErrorKind::BrokenPipe.into())).is_ok());
-        assert!(written(Err(ErrorKind::StorageFull.into())).is_err());
+        assert!(ignore_broken_pipe(Err(ErrorKind::BrokenPipe.into())).is_ok());
+        assert!(ignore_broken_pipe(Err(ErrorKind::StorageFull.into())).is_err());
     }
 
     #[test]
-    fn text_cannot_steer_the_terminal() {
-        assert_eq!(plain("a\x1b]0;x\x07\u{9b}2J\r\n\tß"), "a\u{fffd}]0;x\u{fffd}\u{fffd}2J\u{fffd}\n\tß");
+    fn control_characters_are_replaced() {
+        assert_eq!(sanitize("a\x1b]0;x\x07\u{9b}2J\r\n\tß"), "a\u{fffd}]0;x\u{fffd}\u{fffd}2J\u{fffd}\n\tß");
     }
 }

@@ -15,10 +15,10 @@
 
 mod api;
 mod control_plane;
+mod cpu;
 mod harness;
 mod memory;
 mod pods;
-mod processor;
 mod proxy;
 mod recorder;
 mod scheduler;
@@ -40,7 +40,7 @@ const PODS: usize = 10;
 
 /// Trireme's benchmarks.
 #[derive(Parser)]
-#[command(name = "figures")]
+#[command(bin_name = "cargo xtask bench")]
 struct Cli {
     #[command(subcommand)]
     benchmark: Benchmark,
@@ -74,7 +74,7 @@ enum Benchmark {
 
 fn main() -> anyhow::Result<()> {
     // Installing it a second time fails harmlessly.
-    let _installed_before = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
     match Cli::parse().benchmark {
         Benchmark::Node => node(&runtime),
@@ -91,7 +91,7 @@ fn main() -> anyhow::Result<()> {
 
 fn node(runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
     let cluster = startup::measure(runtime)?;
-    memory::idle(&cluster)?;
+    memory::print_idle(&cluster)?;
     drop(cluster);
 
     let collector = Collector::start()?;

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use trireme_testkit::Cluster;
 
 /// The idle time before memory is measured.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// The memory of a process, in MiB.
 #[derive(Debug, Clone, Copy)]
@@ -30,8 +30,8 @@ impl Memory {
 }
 
 /// Prints each service's idle memory usage.
-pub(crate) fn idle(cluster: &Cluster) -> anyhow::Result<()> {
-    std::thread::sleep(IDLE);
+pub(crate) fn print_idle(cluster: &Cluster) -> anyhow::Result<()> {
+    std::thread::sleep(IDLE_TIME);
     for process in cluster.processes()? {
         let Memory { resident, anonymous } = Memory::of(cluster.pid(&process)?)?;
         println!("| idle memory of {process} | {resident:.1} MiB, {anonymous:.1} anonymous |");

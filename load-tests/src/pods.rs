@@ -19,18 +19,23 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Prints medians.
 pub(crate) async fn measure(cluster: &Cluster, collector: &Collector) -> anyhow::Result<()> {
     let pods: Api<Pod> = Api::default_namespaced(crate::client(cluster).await?);
-    let (mut whole, mut trireme_side) = (Vec::new(), Vec::new());
+    let (mut totals, mut overheads) = (Vec::new(), Vec::new());
     for i in 0..crate::PODS {
         let name = format!("figure-{i}");
-        let (started, running) = tokio::time::timeout(TIMEOUT, run(&pods, &name)).await.context("not in time")??;
+        let (started, running) =
+            tokio::time::timeout(TIMEOUT, run(&pods, &name)).await.context("the Pod did not start in time")??;
         pods.delete(&name, &DeleteParams::default().grace_period(0)).await?;
         let spans = trace(collector, &name).await?;
-        let runtime = covered(&spans, started, running);
-        whole.push(running - started);
-        trireme_side.push(running - started - runtime);
+        let runtime = runtime_nanos(&spans, started, running);
+        totals.push(running - started);
+        overheads.push(running - started - runtime);
     }
-    println!("| one Pod from POST to Running seen by a watch, median of {} | {} ms |", crate::PODS, median(&mut whole));
-    println!("| of that, outside of every call of the runtime | {} ms |", median(&mut trireme_side));
+    println!(
+        "| Pod startup latency (POST to Running in a watch), median of {} | {} ms |",
+        crate::PODS,
+        median(&mut totals)
+    );
+    println!("| Pod startup latency, excluding container runtime calls | {} ms |", median(&mut overheads));
     Ok(())
 }
 
@@ -67,17 +72,17 @@ async fn trace(collector: &Collector, name: &str) -> anyhow::Result<Vec<Span>> {
     loop {
         let spans = collector.spans();
         let started = |id: &str| spans.iter().any(|s| s.trace == id && s.name == "cri.StartContainer");
-        let of_pod = spans.iter().filter(|s| s.attributes.values().any(|v| v == name));
-        match of_pod.map(|s| s.trace.as_str()).find(|id| started(id)) {
+        let pod_spans = spans.iter().filter(|s| s.attributes.values().any(|v| v == name));
+        match pod_spans.map(|s| s.trace.as_str()).find(|id| started(id)) {
             Some(id) => return Ok(collector.trace(id)),
-            None if tokio::time::Instant::now() > deadline => bail!("no span of {name}'s container"),
+            None if tokio::time::Instant::now() > deadline => bail!("no StartContainer span for {name}"),
             None => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }
 }
 
 /// The nanoseconds between `from` and `to` during which a runtime call was in progress.
-fn covered(spans: &[Span], from: u64, to: u64) -> u64 {
+fn runtime_nanos(spans: &[Span], from: u64, to: u64) -> u64 {
     let mut calls: Vec<(u64, u64)> = spans
         .iter()
         .filter(|s| s.name.starts_with("cri."))
@@ -115,6 +120,6 @@ mod tests {
             attributes: Default::default(),
         };
         let spans = [span(10, 20), span(15, 30), span(16, 18), span(40, 200), span(1, 5)];
-        assert_eq!(covered(&spans, 4, 100), 1 + 20 + 60);
+        assert_eq!(runtime_nanos(&spans, 4, 100), 1 + 20 + 60);
     }
 }

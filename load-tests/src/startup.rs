@@ -8,7 +8,7 @@ use kube::{Api, Client, api::ListParams};
 use trireme_testkit::{Cluster, Options};
 
 /// The poll interval.
-const INTERVAL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The startup timeout.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -22,8 +22,8 @@ pub(crate) fn measure(runtime: &tokio::runtime::Runtime) -> anyhow::Result<Clust
         ready_times.context("not ready in time")?
     })?;
     let started = first_start(&cluster)?;
-    println!("| start of the first process to the API ready | {:.2} s |", api.duration_since(started)?.as_secs_f64());
-    println!("| start of the first process to the node Ready | {:.2} s |", node.duration_since(started)?.as_secs_f64());
+    println!("| time from first process start to API ready | {:.2} s |", api.duration_since(started)?.as_secs_f64());
+    println!("| time from first process start to node Ready | {:.2} s |", node.duration_since(started)?.as_secs_f64());
     Ok(cluster)
 }
 
@@ -31,11 +31,11 @@ async fn wait_ready(cluster: &Cluster) -> anyhow::Result<(SystemTime, SystemTime
     let client = loop {
         match crate::client(cluster).await {
             Ok(client) => break client,
-            Err(_) => tokio::time::sleep(INTERVAL).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     while !is_ready(&client).await {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let api = SystemTime::now();
     let nodes: Api<Node> = Api::all(client);
@@ -45,7 +45,7 @@ async fn wait_ready(cluster: &Cluster) -> anyhow::Result<(SystemTime, SystemTime
         if conditions.into_iter().any(|c| c.type_ == "Ready" && c.status == "True") {
             return Ok((api, SystemTime::now()));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

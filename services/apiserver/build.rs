@@ -1,6 +1,6 @@
-//! Takes the descriptions of types and fields out of the k8s-openapi crate's sources, so that `kubectl explain` and Tables
-//! can show them: they are its texts, and none of them is in this repository. The result is a sorted text, searched where
-//! it lies in the binary.
+//! Extracts type and field descriptions from the k8s-openapi crate's sources for `kubectl explain` and Tables, so that
+//! they need not be copied into this repository. The output is a sorted text file that is embedded in the binary and
+//! searched in place.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,8 +15,8 @@ const INDENT: usize = 4;
 fn main() -> Result<(), Error> {
     println!("cargo:rerun-if-changed=build.rs");
     let mut lines = BTreeMap::new();
-    if let Some(sources) = sources()? {
-        visit(&sources, &mut lines)?;
+    if let Some(source_dir) = source_dir()? {
+        visit(&source_dir, &mut lines)?;
     }
     let mut text = String::new();
     for (key, description) in &lines {
@@ -28,7 +28,7 @@ fn main() -> Result<(), Error> {
 }
 
 /// The directory of the crate's types for the served Kubernetes version.
-fn sources() -> Result<Option<PathBuf>, Error> {
+fn source_dir() -> Result<Option<PathBuf>, Error> {
     let cargo = env::var("CARGO")?;
     let manifest = PathBuf::from(env::var("CARGO_MANIFEST_DIR")?).join("Cargo.toml");
     let mut command = Command::new(cargo);
@@ -38,7 +38,7 @@ fn sources() -> Result<Option<PathBuf>, Error> {
     let offline = Command::new(command.get_program()).args(command.get_args()).arg("--offline").output()?;
     let output = if offline.status.success() { offline } else { command.output()? };
     if !output.status.success() {
-        // Without network and without a lock file there are no texts, and everything else works.
+        // Without a network or lock file, the build continues without descriptions.
         println!("cargo:warning=no descriptions: {}", String::from_utf8_lossy(&output.stderr).trim());
         println!("cargo:rerun-if-changed=../../Cargo.lock");
         return Ok(None);
@@ -56,20 +56,20 @@ fn visit(directory: &Path, lines: &mut BTreeMap<String, String>) -> Result<(), E
         if path.is_dir() {
             visit(&path, lines)?;
         } else if path.extension().is_some_and(|extension| extension == "rs") {
-            read(&fs::read_to_string(&path)?, lines);
+            parse_descriptions(&fs::read_to_string(&path)?, lines);
         }
     }
     Ok(())
 }
 
 /// Reads the schema of the one type in a file: its name, its own description, and those of its fields.
-fn read(source: &str, lines: &mut BTreeMap<String, String>) {
+fn parse_descriptions(source: &str, lines: &mut BTreeMap<String, String>) {
     let Some((_, schema)) = source.split_once("impl crate::schemars::JsonSchema for") else { return };
     let mut name = "";
     let mut field = "";
-    let mut fields_begin = None;
+    let mut field_indent = None;
     for line in schema.lines() {
-        let begin = line.len() - line.trim_start().len();
+        let indent = line.len() - line.trim_start().len();
         let line = line.trim();
         if name.is_empty() {
             if let Some(quoted) = line.strip_suffix(".into()").and_then(|line| line.strip_prefix('"')) {
@@ -85,9 +85,9 @@ fn read(source: &str, lines: &mut BTreeMap<String, String>) {
             lines.entry(format!("{name} {field}")).or_insert_with(|| literal.to_owned());
         } else if let Some(key) = line.strip_suffix(": {").or_else(|| line.strip_suffix(": ({")) {
             // More deeply nested keys belong to a field's schema, whatever their name.
-            match fields_begin {
-                None => fields_begin = Some(begin + INDENT),
-                Some(fields) if begin == fields => field = key.trim_matches('"'),
+            match field_indent {
+                None => field_indent = Some(indent + INDENT),
+                Some(fields) if indent == fields => field = key.trim_matches('"'),
                 Some(_) => {}
             }
         }

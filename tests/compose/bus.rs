@@ -22,27 +22,30 @@ use trireme_testkit::{
     ports,
 };
 
-const CLUSTER: u64 = 7;
+const CLUSTER_ID: u64 = 7;
 
 /// The image of the Compose file: name and tag.
 fn image() -> anyhow::Result<(&'static str, &'static str)> {
     let file = include_str!("../../docker-compose.yml");
-    let line = file.lines().find_map(|line| line.trim().strip_prefix("image: nats:")).context("the image of nats")?;
-    Ok(("nats", line))
+    let tag = file
+        .lines()
+        .find_map(|tag| tag.trim().strip_prefix("image: nats:"))
+        .context("no nats image in the Compose file")?;
+    Ok(("nats", tag))
 }
 
 /// A server, a leader that publishes to it, and a subscriber.
-struct Scene {
+struct Fixture {
     server: ContainerAsync<GenericImage>,
-    publishing: Bus,
-    listening: Bus,
+    publisher_bus: Bus,
+    subscriber_bus: Bus,
     subscriber: Subscriber,
     publisher: Publisher,
     head: Arc<AtomicI64>,
 }
 
-impl Scene {
-    async fn set() -> anyhow::Result<Self> {
+impl Fixture {
+    async fn start() -> anyhow::Result<Self> {
         let (name, tag) = image()?;
         let port = ports::reserve()?;
         let server = GenericImage::new(name, tag)
@@ -51,25 +54,25 @@ impl Scene {
             .start()
             .await?;
         let url = format!("nats://127.0.0.1:{port}");
-        let publishing = Bus::nats(&NatsOptions::new(url.clone(), "store")).await?;
-        let listening = Bus::nats(&NatsOptions::new(url, "apiserver")).await?;
-        poll::holds("connections", || publishing.connected() && listening.connected()).await?;
-        let subscriber = listening.subscribe(CLUSTER).await?;
+        let publisher_bus = Bus::nats(&NatsOptions::new(url.clone(), "store")).await?;
+        let subscriber_bus = Bus::nats(&NatsOptions::new(url, "apiserver")).await?;
+        poll::holds("connections", || publisher_bus.connected() && subscriber_bus.connected()).await?;
+        let subscriber = subscriber_bus.subscribe(CLUSTER_ID).await?;
         let head = Arc::new(AtomicI64::new(0));
         let revision = Arc::clone(&head);
-        let publisher = publishing.publisher(move || {
+        let publisher = publisher_bus.publisher(move || {
             let revision = revision.load(Ordering::SeqCst);
-            Some(Head { cluster_id: CLUSTER, incarnation: "a".to_owned(), term: 1, revision })
+            Some(Head { cluster_id: CLUSTER_ID, incarnation: "a".to_owned(), term: 1, revision })
         });
-        Ok(Self { server, publishing, listening, subscriber, publisher, head })
+        Ok(Self { server, publisher_bus, subscriber_bus, subscriber, publisher, head })
     }
 
     /// Publishes revisions up to this one. It never blocks, regardless of the server's state.
-    fn apply(&self, upto: i64) {
+    fn publish_up_to(&self, upto: i64) {
         let started = Instant::now();
         for revision in self.head.load(Ordering::SeqCst) + 1..=upto {
             let message = BusMessage {
-                cluster_id: CLUSTER,
+                cluster_id: CLUSTER_ID,
                 incarnation: "a".to_owned(),
                 term: 1,
                 revision,
@@ -83,68 +86,68 @@ impl Scene {
     }
 
     /// Waits for a head with this revision, after which the subscriber knows of all earlier ones.
-    async fn receives(&mut self, revision: i64) -> anyhow::Result<()> {
+    async fn wait_for_head(&mut self, revision: i64) -> anyhow::Result<()> {
         let received =
             async { while !matches!(self.subscriber.next().await, Hint::Head(head) if head.revision == revision) {} };
         timeout(TIMEOUT, received).await.with_context(|| format!("no head of {revision} in time"))
     }
 
     /// Waits until the subscriber is notified that it may have missed something.
-    async fn is_interrupted(&mut self) -> anyhow::Result<()> {
+    async fn wait_for_interruption(&mut self) -> anyhow::Result<()> {
         let interrupted = async { while self.subscriber.next().await != Hint::Interrupted {} };
         timeout(TIMEOUT, interrupted).await.context("the interruption was not reported")
     }
 }
 
 #[tokio::test]
-async fn a_server_that_restarts_is_joined_again() -> anyhow::Result<()> {
-    let mut scene = Scene::set().await?;
-    scene.apply(10);
-    scene.receives(10).await?;
-    scene.server.stop_with_timeout(Some(0)).await?;
-    scene.is_interrupted().await?;
-    scene.apply(20);
-    scene.server.start().await?;
-    poll::holds("connections again", || scene.publishing.connected() && scene.listening.connected()).await?;
-    scene.apply(30);
-    scene.receives(30).await
+async fn reconnects_after_a_server_restart() -> anyhow::Result<()> {
+    let mut fixture = Fixture::start().await?;
+    fixture.publish_up_to(10);
+    fixture.wait_for_head(10).await?;
+    fixture.server.stop_with_timeout(Some(0)).await?;
+    fixture.wait_for_interruption().await?;
+    fixture.publish_up_to(20);
+    fixture.server.start().await?;
+    poll::holds("reconnection", || fixture.publisher_bus.connected() && fixture.subscriber_bus.connected()).await?;
+    fixture.publish_up_to(30);
+    fixture.wait_for_head(30).await
 }
 
 /// The connection stays open but silent, so only the missing heads reveal the fault.
 #[tokio::test]
-async fn a_server_that_falls_silent_is_noticed() -> anyhow::Result<()> {
-    let mut scene = Scene::set().await?;
-    scene.apply(10);
-    scene.receives(10).await?;
-    let mut sequence = Sequence::new(CLUSTER, "a", 10, Instant::now());
-    scene.server.pause().await?;
-    scene.apply(20);
+async fn detects_an_unresponsive_server() -> anyhow::Result<()> {
+    let mut fixture = Fixture::start().await?;
+    fixture.publish_up_to(10);
+    fixture.wait_for_head(10).await?;
+    let mut sequence = Sequence::new(CLUSTER_ID, "a", 10, Instant::now());
+    fixture.server.pause().await?;
+    fixture.publish_up_to(20);
     let silent = async {
         while sequence.due(Instant::now()) != Some(Missing::Silent) {
             let wait = sequence.deadline().unwrap_or_else(Instant::now).saturating_duration_since(Instant::now());
-            if let Ok(Hint::Head(head)) = timeout(wait, scene.subscriber.next()).await {
+            if let Ok(Hint::Head(head)) = timeout(wait, fixture.subscriber.next()).await {
                 sequence.head(&head, Instant::now());
             }
         }
     };
-    timeout(Duration::from_secs(5), silent).await.context("the silence is not noticed")?;
-    scene.server.unpause().await?;
-    scene.apply(30);
-    scene.receives(30).await
+    timeout(Duration::from_secs(5), silent).await.context("the unresponsive server was not detected")?;
+    fixture.server.unpause().await?;
+    fixture.publish_up_to(30);
+    fixture.wait_for_head(30).await
 }
 
 /// The subscriber's client buffer overflows. It is notified, and neither the server nor other subscribers are blocked.
 #[tokio::test]
-async fn a_reader_that_is_too_slow_is_told() -> anyhow::Result<()> {
-    let mut scene = Scene::set().await?;
-    let mut quick = scene.listening.subscribe(CLUSTER).await?;
+async fn a_slow_subscriber_is_notified() -> anyhow::Result<()> {
+    let mut fixture = Fixture::start().await?;
+    let mut fast = fixture.subscriber_bus.subscribe(CLUSTER_ID).await?;
     let mut revision = 0;
     while revision < 40_000 {
         revision += 4_000;
-        scene.apply(revision);
-        let received = async { while !matches!(quick.next().await, Hint::Head(head) if head.revision == revision) {} };
-        timeout(TIMEOUT, received).await.context("the quick reader is held up")?;
+        fixture.publish_up_to(revision);
+        let received = async { while !matches!(fast.next().await, Hint::Head(head) if head.revision == revision) {} };
+        timeout(TIMEOUT, received).await.context("the fast subscriber was blocked")?;
     }
-    scene.is_interrupted().await?;
-    scene.receives(revision).await
+    fixture.wait_for_interruption().await?;
+    fixture.wait_for_head(revision).await
 }

@@ -6,7 +6,7 @@ use trireme_tests::certificates::User;
 use crate::stack::{Stack, docker};
 
 #[test]
-fn workers_sign_what_is_approved_and_nobody_else_has_the_key() -> anyhow::Result<()> {
+fn approved_csrs_are_signed_and_only_workers_have_the_key() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     // A retried test has a new key, and a request's spec is immutable.
     stack.kubectl("delete csr jane --ignore-not-found")?.ok()?;
@@ -17,11 +17,11 @@ fn workers_sign_what_is_approved_and_nobody_else_has_the_key() -> anyhow::Result
     let identity = poll::until("a certificate", TIMEOUT, || {
         jane.flags(&stack.kubectl("get csr jane -o json")?.json()?, directory.path())
     })?;
-    let who = stack.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;
-    assert_eq!(who["status"]["userInfo"]["username"], "jane", "{who}");
+    let whoami = stack.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;
+    assert_eq!(whoami["status"]["userInfo"]["username"], "jane", "{whoami}");
 
-    let readers = docker(&["ps", "--filter=volume=trireme_pki-controllers", "--format={{.Names}}"])?;
+    let key_holders = docker(&["ps", "--filter=volume=trireme_pki-controllers", "--format={{.Names}}"])?;
     let workers: Vec<String> = stack.containers(&["controllers"])?.into_iter().map(|worker| worker.name).collect();
-    assert_eq!(readers.lines().collect::<Vec<_>>(), workers);
+    assert_eq!(key_holders.lines().collect::<Vec<_>>(), workers);
     Ok(())
 }

@@ -23,24 +23,24 @@ use trireme_testkit::{Cluster, Options, poll};
 
 use crate::postgres::Postgres;
 
-const POOL: &str = "192.0.2.0/28";
+const ADDRESS_POOL: &str = "192.0.2.0/28";
 const POOL_SIZE: usize = 14;
 /// The load keeps this many Services, so that addresses are reused all the time.
-const WINDOW: usize = 10;
-const LABEL: &str = "test=load";
+const LIVE_SERVICES: usize = 10;
+const LABEL_SELECTOR: &str = "test=load";
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 #[tokio::test]
-async fn no_address_is_leaked_or_given_twice_on_postgres() -> anyhow::Result<()> {
+async fn no_address_is_leaked_or_duplicated_on_postgres() -> anyhow::Result<()> {
     let postgres = Postgres::start().await?;
     let url = postgres.url();
-    // The server's maintenance database stands for one that was lost.
+    // The server's maintenance database simulates a database that lost its data.
     let empty = format!("{}/postgres", url.rsplit_once('/').context("no database in the URL")?.0);
     survives_faults(&url, &empty, Some(&postgres)).await
 }
 
 #[tokio::test]
-async fn no_address_is_leaked_or_given_twice_on_sqlite() -> anyhow::Result<()> {
+async fn no_address_is_leaked_or_duplicated_on_sqlite() -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let [url, empty] = ["first.db", "empty.db"].map(|file| format!("sqlite:{}", directory.path().join(file).display()));
     survives_faults(&url, &empty, None).await
@@ -52,8 +52,8 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
     let services = &Api::<Service>::default_namespaced(client.clone());
     let (allocations, is_loading) = (AtomicUsize::new(0), AtomicBool::new(true));
     let progress = async || {
-        let goal = allocations.load(Ordering::Relaxed) + POOL_SIZE;
-        until("more allocations", async || Ok(allocations.load(Ordering::Relaxed) >= goal)).await
+        let target = allocations.load(Ordering::Relaxed) + POOL_SIZE;
+        wait_until("more allocations", async || Ok(allocations.load(Ordering::Relaxed) >= target)).await
     };
 
     let faults = async {
@@ -63,9 +63,12 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
             postgres.kill()?;
             let events = Api::<Event>::default_namespaced(client);
             let failures = ListParams::default().fields("reason=SyncLoadBalancerFailed");
-            let names_database = |event: &Event| event.message.as_ref().is_some_and(|text| text.contains("database"));
-            until("an Event of the outage", async || Ok(events.list(&failures).await?.iter().any(names_database)))
-                .await?;
+            let mentions_database =
+                |event: &Event| event.message.as_ref().is_some_and(|text| text.contains("database"));
+            wait_until("an Event about the outage", async || {
+                Ok(events.list(&failures).await?.iter().any(mentions_database))
+            })
+            .await?;
             postgres.restart().await?;
             progress().await?;
         }
@@ -79,23 +82,23 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
     };
     let scenario = async {
         let (controller, ()) = tokio::try_join!(faults, load(services, &is_loading))?;
-        settled(services, empty_url, WINDOW).await?;
+        wait_until_consistent(services, empty_url, LIVE_SERVICES).await?;
 
         // The database still has the row of a Service that is deleted without its finalizer.
         drop(controller);
         let orphan = list(services).await?[0].name_any();
-        let unguarded = Patch::Merge(json!({"metadata": {"finalizers": null}}));
-        services.patch(&orphan, &PatchParams::default(), &unguarded).await?;
+        let remove_finalizers = Patch::Merge(json!({"metadata": {"finalizers": null}}));
+        services.patch(&orphan, &PatchParams::default(), &remove_finalizers).await?;
         services.delete(&orphan, &DeleteParams::default()).await?;
         let _controller = Controller::start(&cluster, empty_url)?;
 
         // No address has leaked if the whole pool can still be allocated.
-        for n in WINDOW - 1..POOL_SIZE {
+        for n in LIVE_SERVICES - 1..POOL_SIZE {
             create(services, &format!("fill-{n}")).await?;
         }
-        settled(services, empty_url, POOL_SIZE).await?;
-        services.delete_collection(&DeleteParams::default(), &ListParams::default().labels(LABEL)).await?;
-        settled(services, empty_url, 0).await
+        wait_until_consistent(services, empty_url, POOL_SIZE).await?;
+        services.delete_collection(&DeleteParams::default(), &ListParams::default().labels(LABEL_SELECTOR)).await?;
+        wait_until_consistent(services, empty_url, 0).await
     };
     tokio::select! {
         result = scenario => result,
@@ -103,13 +106,13 @@ async fn survives_faults(url: &str, empty_url: &str, postgres: Option<&Postgres>
     }
 }
 
-/// Replaces the oldest Service as soon as it has had an address, again and again.
+/// Replaces the oldest Service as soon as it has had an address, in a loop.
 async fn load(services: &Api<Service>, is_loading: &AtomicBool) -> anyhow::Result<()> {
     for n in (0..).take_while(|_| is_loading.load(Ordering::Relaxed)) {
         create(services, &format!("load-{n}")).await?;
-        if n >= WINDOW {
-            let oldest = format!("load-{}", n - WINDOW);
-            until("the oldest Service's address", async || Ok(address(&services.get(&oldest).await?).is_some()))
+        if n >= LIVE_SERVICES {
+            let oldest = format!("load-{}", n - LIVE_SERVICES);
+            wait_until("the oldest Service's address", async || Ok(address(&services.get(&oldest).await?).is_some()))
                 .await?;
             services.delete(&oldest, &DeleteParams::default()).await?;
         }
@@ -122,7 +125,8 @@ async fn check_every_revision(services: &Api<Service>, allocations: &AtomicUsize
     let mut addresses: BTreeMap<String, String> = BTreeMap::new();
     let mut revision = "0".to_owned();
     loop {
-        let mut changes = std::pin::pin!(services.watch(&WatchParams::default().labels(LABEL), &revision).await?);
+        let mut changes =
+            std::pin::pin!(services.watch(&WatchParams::default().labels(LABEL_SELECTOR), &revision).await?);
         while let Some(change) = changes.try_next().await? {
             let (service, current) = match &change {
                 WatchEvent::Added(service) | WatchEvent::Modified(service) => (service, address(service)),
@@ -148,20 +152,20 @@ async fn check_every_revision(services: &Api<Service>, allocations: &AtomicUsize
 }
 
 /// Waits until this many Services remain, each with an address, and the database holds exactly those.
-async fn settled(services: &Api<Service>, url: &str, count: usize) -> anyhow::Result<()> {
+async fn wait_until_consistent(services: &Api<Service>, url: &str, count: usize) -> anyhow::Result<()> {
     let database = Database::at(url.parse()?, "test")?;
-    until(&format!("{count} stored addresses"), async || {
+    wait_until(&format!("{count} stored addresses"), async || {
         let services = list(services).await?;
-        let shown: BTreeSet<_> = services.iter().filter_map(|service| service.uid().zip(address(service))).collect();
+        let assigned: BTreeSet<_> = services.iter().filter_map(|service| service.uid().zip(address(service))).collect();
         let query = sqlx::query_as::<_, (String, String)>("SELECT service_uid, address FROM cloud_addresses");
         let stored = BTreeSet::from_iter(query.fetch_all(database.pool()).await?);
-        Ok(services.len() == count && shown.len() == count && stored == shown)
+        Ok(services.len() == count && assigned.len() == count && stored == assigned)
     })
     .await
 }
 
-async fn until(what: &str, holds: impl AsyncFn() -> anyhow::Result<bool>) -> anyhow::Result<()> {
-    poll::found(what, TIMEOUT, || async { holds().await.is_ok_and(|holds| holds).then_some(()) }).await
+async fn wait_until(description: &str, condition: impl AsyncFn() -> anyhow::Result<bool>) -> anyhow::Result<()> {
+    poll::found(description, TIMEOUT, || async { condition().await.is_ok_and(|holds| holds).then_some(()) }).await
 }
 
 async fn create(services: &Api<Service>, name: &str) -> anyhow::Result<()> {
@@ -174,7 +178,7 @@ async fn create(services: &Api<Service>, name: &str) -> anyhow::Result<()> {
 }
 
 async fn list(services: &Api<Service>) -> anyhow::Result<Vec<Service>> {
-    Ok(services.list(&ListParams::default().labels(LABEL)).await?.items)
+    Ok(services.list(&ListParams::default().labels(LABEL_SELECTOR)).await?.items)
 }
 
 fn address(service: &Service) -> Option<String> {
@@ -182,7 +186,7 @@ fn address(service: &Service) -> Option<String> {
 }
 
 async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
-    let _installed_before = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?)
 }
@@ -195,7 +199,7 @@ impl Controller {
         let mut command = Command::new(cluster.state().join("libexec/trireme-cloud-controller"));
         command.env("TRIREME_DATABASE_URL", database_url).arg("--kubeconfig").arg(cluster.kubeconfig());
         command.arg(format!("--resources-endpoint=https://127.0.0.1:{}", cluster.port("resources")?));
-        command.args(["--cloud-provider=local", "--load-balancer-pool", POOL, "--secure-port=0"]);
+        command.args(["--cloud-provider=local", "--load-balancer-pool", ADDRESS_POOL, "--secure-port=0"]);
         Ok(Self(command.arg("--leader-elect-lease-duration=3s").spawn()?))
     }
 }

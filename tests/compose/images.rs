@@ -1,10 +1,10 @@
-//! A real image, from a registry or the local Docker Engine to a page on the host.
+//! Runs a real image, from a registry or the local Docker Engine, and reaches it from the host.
 
 use std::{path::Path, process::Command, time::Duration};
 
 use anyhow::ensure;
 use trireme_testkit::poll;
-use trireme_tests::trace::{has_all, no_orphans};
+use trireme_tests::trace::{check_no_orphans, check_spans};
 
 use crate::{
     jaeger,
@@ -25,7 +25,7 @@ fn stdout(command: &mut Command) -> anyhow::Result<String> {
 fn nginx_is_pulled_over_https_traced_and_served_on_localhost() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     let _registries = Registries::start()?;
-    let cli = |line: &str| stack.compose(&["run", "--rm", "-T", "cli", "sh", "-ec", line]);
+    let cli = |args: &str| stack.compose(&["run", "--rm", "-T", "cli", "sh", "-ec", args]);
     // The dry run comes first, so that the newest trace of a Deployment is nginx's.
     cli("kubectl apply --dry-run=server -f examples/web.yaml
          kubectl create deployment nginx --image=public.test/nginx:1
@@ -33,17 +33,17 @@ fn nginx_is_pulled_over_https_traced_and_served_on_localhost() -> anyhow::Result
          kubectl rollout status deployment/nginx --timeout=90s")?;
 
     let curl = || stdout(Command::new("curl").args(["-fsS", "--noproxy", "*", "-m", "5", "http://127.0.0.1:30080/"]));
-    let page = poll::until("nginx's page", TIMEOUT, curl)?;
-    assert!(page.contains("Welcome to nginx!"), "{page}");
+    let body = poll::until("nginx's page", TIMEOUT, curl)?;
+    assert!(body.contains("Welcome to nginx!"), "{body}");
 
     poll::until("a trace with the pull", TIMEOUT, || {
-        let trace = jaeger::newest()?;
+        let trace = jaeger::latest_deployment_trace()?;
         let spans = [
             ("scheduler", "schedule default/nginx", 1),
             ("kubelet", "cri.PullImage", 1),
             ("kubelet", "cri.StartContainer", 1),
         ];
-        has_all(&trace, &spans).and_then(|()| no_orphans(&trace))
+        check_spans(&trace, &spans).and_then(|()| check_no_orphans(&trace))
     })?;
     let trace = cli("trireme trace deployment/nginx")?;
     assert!(trace.contains("cri.PullImage"), "{trace}");
@@ -61,7 +61,7 @@ fn nginx_is_pulled_over_https_traced_and_served_on_localhost() -> anyhow::Result
 fn mirrors_private_cas_and_pull_secrets_work() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     let _registries = Registries::start()?;
-    let kubectl = |line: &str| stack.kubectl(&format!("--namespace=pulls {line}"))?.ok();
+    let kubectl = |args: &str| stack.kubectl(&format!("--namespace=pulls {args}"))?.ok();
     kubectl("create namespace pulls")?;
     kubectl("wait --for=create serviceaccount/default")?;
     kubectl(
@@ -89,8 +89,8 @@ fn mirrors_private_cas_and_pull_secrets_work() -> anyhow::Result<()> {
 fn a_local_image_is_loaded_on_every_node() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     let trireme = Path::new(&std::env::var("TRIREME_BIN")?).join("trireme");
-    let printed = stdout(Command::new(trireme).args(["image", "load", NGINX]))?;
-    assert_eq!(printed.trim(), format!("loaded {NGINX} on node-1, node-2, node-3"));
+    let output = stdout(Command::new(trireme).args(["image", "load", NGINX]))?;
+    assert_eq!(output.trim(), format!("loaded {NGINX} on node-1, node-2, node-3"));
     for n in 1..=NODES {
         let placement = format!(r#"--overrides={{"spec":{{"nodeName":"node-{n}"}}}}"#);
         stack

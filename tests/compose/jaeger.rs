@@ -7,14 +7,14 @@ use serde_json::Value;
 use trireme_testkit::Span;
 
 /// The API server's span name for creating a Deployment.
-const CREATION: &str = "POST /apis/apps/v1/namespaces/{namespace}/deployments";
+const CREATE_OPERATION: &str = "POST /apis/apps/v1/namespaces/{namespace}/deployments";
 
 /// The spans of the newest trace that created a Deployment.
-pub(crate) fn newest() -> anyhow::Result<Vec<Span>> {
-    let operation = CREATION.replace('/', "%2F").replace(' ', "+").replace('{', "%7B").replace('}', "%7D");
+pub(crate) fn latest_deployment_trace() -> anyhow::Result<Vec<Span>> {
+    let operation = CREATE_OPERATION.replace('/', "%2F").replace(' ', "+").replace('{', "%7B").replace('}', "%7D");
     let response = get(&format!("/api/traces?service=apiserver&operation={operation}&limit=20"))?;
     let traces = response["data"].as_array().context("no traces")?;
-    let started = |trace: &Value| trace["spans"].as_array().and_then(|spans| spans.iter().filter_map(start).min());
+    let started = |trace: &Value| trace["spans"].as_array().and_then(|spans| spans.iter().filter_map(start_time).min());
     spans(traces.iter().max_by_key(|trace| started(trace)).context("no Deployment was created yet")?)
 }
 
@@ -25,14 +25,14 @@ pub(crate) fn trace(id: &str) -> anyhow::Result<Vec<Span>> {
 
 fn spans(trace: &Value) -> anyhow::Result<Vec<Span>> {
     let services = trace["processes"].as_object().context("processes")?;
-    trace["spans"].as_array().context("spans")?.iter().map(|span| read(span, services)).collect()
+    trace["spans"].as_array().context("spans")?.iter().map(|span| decode_span(span, services)).collect()
 }
 
-fn start(span: &Value) -> Option<u64> {
+fn start_time(span: &Value) -> Option<u64> {
     span["startTime"].as_u64()
 }
 
-fn read(span: &Value, services: &serde_json::Map<String, Value>) -> anyhow::Result<Span> {
+fn decode_span(span: &Value, services: &serde_json::Map<String, Value>) -> anyhow::Result<Span> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let trace = text(&span["traceID"]);
     // Links to other traces are references too.
@@ -42,7 +42,7 @@ fn read(span: &Value, services: &serde_json::Map<String, Value>) -> anyhow::Resu
     let tag = |tag: &Value| {
         (text(&tag["key"]), tag["value"].as_str().map_or_else(|| tag["value"].to_string(), str::to_owned))
     };
-    let started = start(span).context("startTime")?;
+    let started = start_time(span).context("startTime")?;
     Ok(Span {
         service: text(&services[span["processID"].as_str().context("processID")?]["serviceName"]),
         name: text(&span["operationName"]),

@@ -9,8 +9,8 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::json;
-use trireme_testkit::{installed, poll, program};
-use trireme_tests::trace::{has_all, no_orphans};
+use trireme_testkit::{installed, poll, trireme_binary};
+use trireme_tests::trace::{check_no_orphans, check_spans};
 
 use crate::{
     jaeger,
@@ -21,48 +21,51 @@ const TIMEOUT: Duration = Duration::from_secs(120);
 const TRAEFIK: &str = include_str!("../../examples/traefik/controller.yaml");
 const INGRESS: &str = include_str!("../../examples/traefik/ingress.yaml");
 /// This host's address on the stack's network.
-const HOST: &str = "10.87.0.1";
-const NODE_1: &str = "10.87.255.1/32";
+const HOST_IP: &str = "10.87.0.1";
+const NODE_1_CIDR: &str = "10.87.255.1/32";
 
 #[test]
 fn localhost_reaches_a_pod_through_a_load_balancer_and_through_traefik() -> anyhow::Result<()> {
     let stack = Stack::up()?;
-    let kubectl = |line: &str, input: &str| stack.kubectl_with(&format!("--namespace=balanced {line}"), input)?.ok();
+    let kubectl = |args: &str, input: &str| stack.kubectl_with(&format!("--namespace=balanced {args}"), input)?.ok();
     kubectl("apply -f -", "apiVersion: v1\nkind: Namespace\nmetadata: {name: balanced}")?;
     // The example ends in its Service's spec.
     kubectl("apply -f -", &format!("{WEB}  type: LoadBalancer\n  externalTrafficPolicy: Local\n"))?;
-    responds("http://localhost:8080/", &["pod: web-"])?;
+    wait_for_response("http://localhost:8080/", &["pod: web-"])?;
     let address = kubectl("get service web -o jsonpath={.status.loadBalancer.ingress[0].ip}", "")?;
-    responds(&format!("http://{address}/"), &["pod: web-", &format!("from: {HOST}:")])?;
+    wait_for_response(&format!("http://{address}/"), &["pod: web-", &format!("from: {HOST_IP}:")])?;
     poll::until("the cloud-controller's spans in the apply's trace", TIMEOUT, || {
-        let trace = jaeger::newest()?;
+        let trace = jaeger::latest_deployment_trace()?;
         let spans = [
             ("scheduler", "schedule balanced/web", 2),
             ("cloud-controller", "reconcile service balanced/web", 1),
             ("cloud-controller", "cloud.EnsureLoadBalancer", 1),
             ("apiserver", "PATCH /api/v1/namespaces/{namespace}/services/", 2),
         ];
-        has_all(&trace, &spans).and_then(|()| no_orphans(&trace))
+        check_spans(&trace, &spans).and_then(|()| check_no_orphans(&trace))
     })?;
 
     load_traefik_image(&stack)?;
     stack.kubectl_with("apply -f -", &TRAEFIK.replace("containers:", "nodeName: node-1\n      containers:"))?.ok()?;
     kubectl("apply -f -", INGRESS)?;
-    responds("https://localhost:8443/", &["pod: web-", "X-Forwarded-Proto: https"])?;
+    wait_for_response("https://localhost:8443/", &["pod: web-", "X-Forwarded-Proto: https"])?;
     poll::until("why to name the conflict over port 80", TIMEOUT, || {
-        let mut why = Command::new(program()?);
+        let mut why = Command::new(trireme_binary()?);
         why.args(["why", "service/traefik", "--namespace=traefik", "--kubeconfig"]).arg(stack.kubeconfig());
-        let answer = String::from_utf8(why.output()?.stdout)?;
-        ensure!(answer.contains("cloud-controller") && answer.contains("Service balanced/web has it"), "{answer}");
+        let diagnosis = String::from_utf8(why.output()?.stdout)?;
+        ensure!(
+            diagnosis.contains("cloud-controller") && diagnosis.contains("Service balanced/web has it"),
+            "{diagnosis}"
+        );
         Ok(())
     })?;
     kubectl(r#"patch service web --patch={"spec":{"type":"ClusterIP"}}"#, "")?;
-    responds("http://localhost:8080/", &["pod: web-", "X-Forwarded-Server: traefik-"])?;
+    wait_for_response("http://localhost:8080/", &["pod: web-", "X-Forwarded-Server: traefik-"])?;
     let address = poll::until("the Ingress's address", TIMEOUT, || {
         let address = kubectl("get ingress web -o jsonpath={.status.loadBalancer.ingress[0].ip}", "")?;
-        Some(address).filter(|address| !address.is_empty()).context("it has none")
+        Some(address).filter(|address| !address.is_empty()).context("no address yet")
     })?;
-    responds(&format!("http://{address}/"), &[&format!("X-Forwarded-For: {HOST}\n")])?;
+    wait_for_response(&format!("http://{address}/"), &[&format!("X-Forwarded-For: {HOST_IP}\n")])?;
 
     stack.kubectl_with("delete --wait=false -f -", TRAEFIK)?.ok()?;
     kubectl("delete namespace balanced --wait=false", "").map(drop)
@@ -74,7 +77,7 @@ fn scaling_down_deletes_the_node_and_moves_its_pods() -> anyhow::Result<()> {
     stack.kubectl("wait --for=condition=Ready node --all --timeout=120s")?.ok()?;
     stack.apply_web("shrunk")?;
     stack.kubectl("scale deployment/web --namespace shrunk --replicas=6")?.ok()?;
-    stack.rolled_out("shrunk")?;
+    stack.wait_for_rollout("shrunk")?;
     let nodes_of_pods = || -> anyhow::Result<BTreeSet<String>> {
         Ok(stack.items("pods --namespace shrunk")?.iter().map(|pod| pod["spec"]["nodeName"].to_string()).collect())
     };
@@ -89,7 +92,7 @@ fn scaling_down_deletes_the_node_and_moves_its_pods() -> anyhow::Result<()> {
         ensure!(nodes.len() == NODES - 1 && nodes_of_pods()? == nodes, "{nodes:?} after {:?}", started.elapsed());
         Ok(())
     })?;
-    stack.rolled_out("shrunk")?;
+    stack.wait_for_rollout("shrunk")?;
 
     stack.kubectl("delete namespace shrunk --wait=false")?.ok()?;
     stack.scale(1)?;
@@ -103,7 +106,7 @@ fn scaling_down_deletes_the_node_and_moves_its_pods() -> anyhow::Result<()> {
 }
 
 /// Waits for a response that contains all these texts.
-fn responds(url: &str, texts: &[&str]) -> anyhow::Result<()> {
+fn wait_for_response(url: &str, texts: &[&str]) -> anyhow::Result<()> {
     poll::until(&format!("{texts:?} from {url}"), TIMEOUT, || {
         let body = run(Command::new("curl").args(["-fsS", "--insecure", "--noproxy", "*", "--max-time", "3", url]))?;
         ensure!(texts.iter().all(|text| body.contains(text)), "{body}");
@@ -111,14 +114,14 @@ fn responds(url: &str, texts: &[&str]) -> anyhow::Result<()> {
     })
 }
 
-/// Gives node-1 the real Traefik binary under the name of the official image, which cannot be pulled here. The binary is
-/// large, so the archive is built by hand and goes to one node only.
+/// Gives node-1 the real Traefik binary under the name of the official image, which cannot be pulled here. The binary
+/// is large, so the archive is built by hand and goes to one node only.
 fn load_traefik_image(stack: &Stack) -> anyhow::Result<()> {
-    let image = TRAEFIK.lines().find_map(|line| line.trim().strip_prefix("image: ")).context("no image")?;
+    let image = TRAEFIK.lines().find_map(|args| args.trim().strip_prefix("image: ")).context("no image")?;
     let binary = fs::canonicalize(installed("bin/traefik")).context("no Traefik: run `cargo xtask setup`")?;
     let directory = tempfile::tempdir()?;
     let layer = directory.path().join("layer.tar");
-    // It uses no library, but is position-independent and needs the dynamic loader.
+    // Traefik links no libraries, but is position-independent and needs the dynamic loader.
     let archive = r#"tar -chf "$1" -C "$2" traefik -C / $(cd / && ls lib64/ld-linux* lib/ld-linux* 2>/dev/null)"#;
     run(Command::new("sh").args(["-c", archive, "sh"]).arg(&layer).arg(binary.with_file_name("")))?;
     let digest = format!("sha256:{}", &run(Command::new("sha256sum").arg(&layer))?[..64]);
@@ -132,7 +135,7 @@ fn load_traefik_image(stack: &Stack) -> anyhow::Result<()> {
     fs::write(directory.path().join("config.json"), config.to_string())?;
     fs::write(directory.path().join("manifest.json"), manifest.to_string())?;
 
-    let is_node_1 = |id: &String| docker(&["exec", id, "ip", "address"]).is_ok_and(|list| list.contains(NODE_1));
+    let is_node_1 = |id: &String| docker(&["exec", id, "ip", "address"]).is_ok_and(|list| list.contains(NODE_1_CIDR));
     let node = stack.containers(&["node"])?.into_iter().map(|node| node.id).find(is_node_1).context("no node-1")?;
     let import = r#"tar -c manifest.json config.json layer.tar |
         "${DOCKER:-docker}" exec --interactive "$1" ctr --namespace=k8s.io images import --local -"#;

@@ -3,7 +3,7 @@
 //! They need a Docker Engine that has the file's images and whose published ports are reachable. `cargo xtask compose`
 //! runs them in a private one. All but the bus tests share one stack, which the first test starts and each test leaves
 //! intact.
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 mod apply;
 mod backup;
@@ -13,11 +13,11 @@ mod cloud_database;
 mod faults;
 mod images;
 mod jaeger;
-mod life;
 mod load_balancer;
 mod postgres;
 mod recorder_database;
 mod registry;
+mod restart;
 mod scale;
 mod stack;
 mod tutorial;

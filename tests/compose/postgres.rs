@@ -1,4 +1,4 @@
-//! A PostgreSQL server of its own for a test, in the image that the Compose file names.
+//! A dedicated PostgreSQL server for a test, using the image that the Compose file names.
 
 use anyhow::Context as _;
 use testcontainers::{
@@ -10,7 +10,8 @@ use trireme_testkit::ports;
 
 const PASSWORD: &str = "test-password";
 /// Over TCP, because the image initializes the database with a temporary server that has only a Unix socket.
-const WAIT: &str = "for _ in $(seq 600); do pg_isready --quiet --host=127.0.0.1 && exit; sleep 0.2; done; exit 1";
+const WAIT_SCRIPT: &str =
+    "for _ in $(seq 600); do pg_isready --quiet --host=127.0.0.1 && exit; sleep 0.2; done; exit 1";
 
 /// A running server. It is removed when dropped, which must happen in a Tokio runtime.
 pub(crate) struct Postgres {
@@ -31,7 +32,7 @@ impl Postgres {
             .start()
             .await?;
         let postgres = Self { container, port };
-        postgres.wait().await?;
+        postgres.wait_ready().await?;
         Ok(postgres)
     }
 
@@ -49,11 +50,11 @@ impl Postgres {
     /// Starts a killed server again, and waits until it has recovered.
     pub(crate) async fn restart(&self) -> anyhow::Result<()> {
         self.container.start().await?;
-        self.wait().await
+        self.wait_ready().await
     }
 
-    async fn wait(&self) -> anyhow::Result<()> {
-        let wait = ExecCommand::new(["sh", "-c", WAIT]).with_cmd_ready_condition(CmdWaitFor::exit_code(0));
+    async fn wait_ready(&self) -> anyhow::Result<()> {
+        let wait = ExecCommand::new(["sh", "-c", WAIT_SCRIPT]).with_cmd_ready_condition(CmdWaitFor::exit_code(0));
         self.container.exec(wait).await.map(drop).context("PostgreSQL did not become ready")
     }
 }

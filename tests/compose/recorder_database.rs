@@ -1,4 +1,4 @@
-//! The recorder on PostgreSQL and on SQLite: outages under load lose and repeat nothing, and a gap is shown.
+//! The recorder on PostgreSQL and on SQLite: outages under load lose and repeat nothing, and gaps are reported.
 
 use std::collections::BTreeSet;
 use std::process::Command;
@@ -13,7 +13,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 use tokio::task::JoinHandle;
-use trireme_testkit::{Cluster, Options, Output, kubectl, poll, program};
+use trireme_testkit::{Cluster, Options, Output, kubectl, poll, trireme_binary};
 
 use crate::postgres::Postgres;
 
@@ -28,7 +28,7 @@ fn each_change_is_recorded_once_on_postgres() -> anyhow::Result<()> {
     let postgres = runtime.block_on(Postgres::start())?;
     suite(&runtime, &postgres.url(), |load| {
         postgres.kill()?;
-        load.advance()?;
+        load.wait_for_progress()?;
         runtime.block_on(postgres.restart())
     })
 }
@@ -45,22 +45,22 @@ fn suite(runtime: &Runtime, url: &str, database_outage: impl Fn(&Load) -> anyhow
     let cluster = Cluster::up(Options::new(&options))?;
 
     let load = runtime.block_on(Load::start(&cluster))?;
-    load.advance()?;
+    load.wait_for_progress()?;
     database_outage(&load)?;
-    load.advance()?;
+    load.wait_for_progress()?;
     cluster.kill("recorder")?;
-    load.advance()?;
+    load.wait_for_progress()?;
     cluster.start()?;
-    load.advance()?;
+    load.wait_for_progress()?;
     let acknowledged = runtime.block_on(load.stop())?;
 
-    changes_appear_once(&cluster, &acknowledged)?;
-    requests_appear_once(&cluster, &acknowledged.concat())?;
-    a_compacted_period_is_a_gap(&cluster, acknowledged[0].len())?;
-    retention_leaves_the_latest_versions(&cluster)
+    assert_changes_appear_once(&cluster, &acknowledged)?;
+    assert_requests_appear_once(&cluster, &acknowledged.concat())?;
+    assert_compaction_leaves_a_gap(&cluster, acknowledged[0].len())?;
+    assert_retention_keeps_latest(&cluster)
 }
 
-fn changes_appear_once(cluster: &Cluster, acknowledged: &[Vec<i64>]) -> anyhow::Result<()> {
+fn assert_changes_appear_once(cluster: &Cluster, acknowledged: &[Vec<i64>]) -> anyhow::Result<()> {
     for (writer, revisions) in acknowledged.iter().enumerate() {
         let history = history(cluster, &format!("load-{writer}"))?;
         assert_eq!(&self::revisions(&history["changes"]), revisions);
@@ -71,7 +71,7 @@ fn changes_appear_once(cluster: &Cluster, acknowledged: &[Vec<i64>]) -> anyhow::
 }
 
 /// API servers retry audit batches only for a while. On a slow machine an outage can outlast that, and is then a gap.
-fn requests_appear_once(cluster: &Cluster, acknowledged: &[i64]) -> anyhow::Result<()> {
+fn assert_requests_appear_once(cluster: &Cluster, acknowledged: &[i64]) -> anyhow::Result<()> {
     poll::until("the audit log is complete or has a gap", TIMEOUT, || {
         let log =
             trireme(cluster, "audit --resource configmaps -n default --verb patch --limit 10000 -o json")?.json()?;
@@ -87,7 +87,7 @@ fn requests_appear_once(cluster: &Cluster, acknowledged: &[i64]) -> anyhow::Resu
     })
 }
 
-fn a_compacted_period_is_a_gap(cluster: &Cluster, earlier_changes: usize) -> anyhow::Result<()> {
+fn assert_compaction_leaves_a_gap(cluster: &Cluster, earlier_changes: usize) -> anyhow::Result<()> {
     cluster.kill("recorder")?;
     for command in
         ["label configmap load-0 step=1", "label configmap load-0 step=2 --overwrite", "delete configmap load-1"]
@@ -113,7 +113,7 @@ fn compact(cluster: &Cluster) -> anyhow::Result<()> {
     let marker = cluster.kubectl("create configmap marker -o json")?.json()?;
     let revision = marker["metadata"]["resourceVersion"].as_str().context("no resourceVersion")?;
     cluster.kill("apiserver")?;
-    let mut up = Command::new(program()?);
+    let mut up = Command::new(trireme_binary()?);
     up.args(["up", "--no-examples", "--only=store,apiserver", "--set=apiserver.etcd-compaction-interval=500ms"]);
     up.arg("--set=apiserver.enable-change-feed=true").arg("--state-dir").arg(cluster.state());
     kubectl::run(up, "")?.ok()?;
@@ -125,15 +125,15 @@ fn compact(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kill("apiserver")
 }
 
-/// Restarts the recorder with less room than the history takes.
-fn retention_leaves_the_latest_versions(cluster: &Cluster) -> anyhow::Result<()> {
+/// Restarts the recorder with a retention size below the size of the history.
+fn assert_retention_keeps_latest(cluster: &Cluster) -> anyhow::Result<()> {
     for fill in ["a", "b", "c"] {
         let patch = json!({"data": {"large": fill.repeat(400_000)}}).to_string();
         cluster.kubectl_with(&["patch", "configmap", "marker", "--patch-file=/dev/stdin"], &patch)?.ok()?;
     }
     let latest = *revisions(&history(cluster, "marker")?["changes"]).last().context("no changes")?;
     cluster.kill("recorder")?;
-    let mut up = Command::new(program()?);
+    let mut up = Command::new(trireme_binary()?);
     up.args(["up", "--no-examples", "--only=recorder", "--set=recorder.retention-size=1Mi", "--state-dir"]);
     up.arg(cluster.state());
     kubectl::run(up, "")?.ok()?;
@@ -145,7 +145,7 @@ fn retention_leaves_the_latest_versions(cluster: &Cluster) -> anyhow::Result<()>
     })
 }
 
-/// Writers that each apply a ConfigMap again and again.
+/// Writers that each apply a ConfigMap in a loop.
 struct Load {
     writers: Vec<JoinHandle<anyhow::Result<Vec<i64>>>>,
     writes: Arc<AtomicUsize>,
@@ -154,7 +154,7 @@ struct Load {
 
 impl Load {
     async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
-        let _installed_before = rustls::crypto::ring::default_provider().install_default();
+        let _already_installed = rustls::crypto::ring::default_provider().install_default();
         let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
         let config = kube::Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?;
         let api = Api::namespaced(config.try_into()?, "default");
@@ -165,7 +165,7 @@ impl Load {
     }
 
     /// Waits for more writes than fit between two of the recorder's polls.
-    fn advance(&self) -> anyhow::Result<()> {
+    fn wait_for_progress(&self) -> anyhow::Result<()> {
         let target = self.writes.load(Ordering::Relaxed) + 15 * WRITERS;
         poll::until("writes are acknowledged", TIMEOUT, || {
             // `stop` reports why a writer failed.
@@ -208,9 +208,9 @@ fn history(cluster: &Cluster, name: &str) -> anyhow::Result<Value> {
     })
 }
 
-fn trireme(cluster: &Cluster, line: &str) -> anyhow::Result<Output> {
-    let mut command = Command::new(program()?);
-    command.args(line.split_whitespace()).env("KUBECONFIG", cluster.kubeconfig());
+fn trireme(cluster: &Cluster, args: &str) -> anyhow::Result<Output> {
+    let mut command = Command::new(trireme_binary()?);
+    command.args(args.split_whitespace()).env("KUBECONFIG", cluster.kubeconfig());
     kubectl::run(command, "")
 }
 

@@ -12,16 +12,16 @@ use crate::stack::{NODES, Stack, docker};
 fn workers_and_nodes_scale() -> anyhow::Result<()> {
     let stack = Stack::up()?;
     stack.scale(4)?;
-    shared_by(&stack, 4)?;
+    wait_for_balance(&stack, 4)?;
     stack.kubectl("wait --for=condition=Ready node --all --timeout=60s")?.ok()?;
     assert_eq!(stack.items("nodes")?.len(), NODES);
     stack.apply_web("scaled")?;
     stack.kubectl("scale deployment/web --namespace scaled --replicas=6")?.ok()?;
-    stack.rolled_out("scaled")?;
+    stack.wait_for_rollout("scaled")?;
     let pods = stack.items("pods --namespace scaled")?;
     let nodes: BTreeSet<&str> = pods.iter().filter_map(|pod| pod["spec"]["nodeName"].as_str()).collect();
     assert_eq!(nodes.len(), NODES, "{nodes:?}");
-    runtimes_agree(&stack)?;
+    check_runtimes_agree(&stack)?;
     // The API servers can reach Pods on every node, which webhooks require.
     for pod in &pods {
         let name = text(&pod["metadata"]["name"]);
@@ -30,33 +30,34 @@ fn workers_and_nodes_scale() -> anyhow::Result<()> {
     }
 
     stack.scale(1)?;
-    shared_by(&stack, 1)?;
+    wait_for_balance(&stack, 1)?;
     stack.kubectl("scale deployment/web --namespace scaled --replicas=1")?.ok()?;
-    stack.rolled_out("scaled")?;
+    stack.wait_for_rollout("scaled")?;
     stack.kubectl("delete namespace scaled --wait=false")?.ok().map(drop)
 }
 
 /// Waits until `count` workers hold all shards between them, each at least half of an even share.
-fn shared_by(stack: &Stack, count: usize) -> anyhow::Result<()> {
-    poll::until(&format!("{count} workers share"), Duration::from_secs(60), || {
+fn wait_for_balance(stack: &Stack, count: usize) -> anyhow::Result<()> {
+    poll::until(&format!("{count} workers share the shards"), Duration::from_secs(60), || {
         let containers = stack.containers(&["controllers"])?;
         let worker = containers.first().context("no worker")?;
-        let page = docker(&["exec", &worker.id, "wget", "-qO-", "http://127.0.0.1:10257/debug/shards"])?;
-        let groups: Value = serde_json::from_str(&page)?;
-        let all = groups[0]["shards"].as_array().context("shards")?.len();
+        let body = docker(&["exec", &worker.id, "wget", "-qO-", "http://127.0.0.1:10257/debug/shards"])?;
+        let groups: Value = serde_json::from_str(&body)?;
+        let total = groups[0]["shards"].as_array().context("shards")?.len();
         let workers = groups[0]["workers"].as_array().context("workers")?;
-        let held: Vec<usize> = workers.iter().filter_map(|w| usize::try_from(w["shards"].as_u64()?).ok()).collect();
-        let even = held.iter().all(|held| held * count * 2 >= all);
-        if held.len() == count && held.iter().sum::<usize>() == all && even {
+        let shard_counts: Vec<usize> =
+            workers.iter().filter_map(|w| usize::try_from(w["shards"].as_u64()?).ok()).collect();
+        let is_balanced = shard_counts.iter().all(|shards| shards * count * 2 >= total);
+        if shard_counts.len() == count && shard_counts.iter().sum::<usize>() == total && is_balanced {
             Ok(())
         } else {
-            bail!("{held:?} of {all}")
+            bail!("{shard_counts:?} of {total}")
         }
     })
 }
 
 /// `crictl ps` in the node containers shows what kubectl shows.
-fn runtimes_agree(stack: &Stack) -> anyhow::Result<()> {
+fn check_runtimes_agree(stack: &Stack) -> anyhow::Result<()> {
     poll::until("crictl and kubectl agree", Duration::from_secs(30), || {
         let mut running = BTreeSet::new();
         for node in stack.containers(&["node"])? {

@@ -69,34 +69,34 @@ impl Stack {
 
     /// Runs kubectl with this standard input.
     pub(crate) fn kubectl_with(&self, arguments: &str, input: &str) -> anyhow::Result<Output> {
-        let words: Vec<&str> = arguments.split_whitespace().collect();
-        kubectl::run(kubectl::command(&self.kubeconfig(), self.directory.path(), &words), input)
+        let args: Vec<&str> = arguments.split_whitespace().collect();
+        kubectl::run(kubectl::command(&self.kubeconfig(), self.directory.path(), &args), input)
     }
 
     /// Applies the example in its own namespace, which may exist already in a retried test, and waits until its Pods
     /// serve.
     pub(crate) fn apply_web(&self, namespace: &str) -> anyhow::Result<()> {
-        let own = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
-        self.kubectl_with("apply -f -", &own.to_string())?.ok()?;
+        let manifest = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": namespace}});
+        self.kubectl_with("apply -f -", &manifest.to_string())?.ok()?;
         self.kubectl_with(&format!("apply --namespace {namespace} -f -"), WEB)?.ok()?;
-        self.rolled_out(namespace)
+        self.wait_for_rollout(namespace)
     }
 
     /// Waits until the example's Pods serve.
-    pub(crate) fn rolled_out(&self, namespace: &str) -> anyhow::Result<()> {
+    pub(crate) fn wait_for_rollout(&self, namespace: &str) -> anyhow::Result<()> {
         self.kubectl(&format!("rollout status deployment/web --namespace {namespace} --timeout=120s"))?.ok().map(drop)
     }
 
     /// The items of a list from `kubectl get`.
-    pub(crate) fn items(&self, what: &str) -> anyhow::Result<Vec<Value>> {
-        let list = self.kubectl(&format!("get {what} -o json"))?.json()?;
+    pub(crate) fn items(&self, resources: &str) -> anyhow::Result<Vec<Value>> {
+        let list = self.kubectl(&format!("get {resources} -o json"))?.json()?;
         Ok(list["items"].as_array().context("not a list")?.clone())
     }
 
     /// The running containers of a service, or of all.
     pub(crate) fn containers(&self, service: &[&str]) -> anyhow::Result<Vec<Container>> {
-        let printed = self.compose(&[&["ps", "--format=json"], service].concat())?;
-        let lines = printed.lines().map(|line| {
+        let output = self.compose(&[&["ps", "--format=json"], service].concat())?;
+        let lines = output.lines().map(|line| {
             let container: Value = serde_json::from_str(line)?;
             let text = |field: &str| anyhow::Ok(container[field].as_str().context("docker compose ps")?.to_owned());
             anyhow::Ok(Container { id: text("ID")?, name: text("Name")?, service: text("Service")? })
@@ -107,9 +107,9 @@ impl Stack {
 
 /// Runs `docker ARGUMENTS` and returns its output.
 pub(crate) fn docker(arguments: &[&str]) -> anyhow::Result<String> {
-    let program = std::env::var_os("DOCKER").unwrap_or_else(|| "docker".into());
-    let registries = crate::registry::files()?;
-    let mut docker = Command::new(program);
+    let binary = std::env::var_os("DOCKER").unwrap_or_else(|| "docker".into());
+    let registries = crate::registry::config_dir()?;
+    let mut docker = Command::new(binary);
     docker.env("TRIREME_CA_CERTIFICATES", registries.join("ca-certificates"));
     docker.env("TRIREME_REGISTRY_HOSTS", registries.join("certs.d"));
     let output = docker.args(arguments).output().context("docker")?;

@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/tutorial.md` in one shell, and looks for the output that it shows.
+//! Runs the commands of `docs/tutorial.md` in one shell, and checks the output that it shows.
 
 use std::process::Command;
 
@@ -21,7 +21,7 @@ docker() {
 "#;
 
 /// The lines of all code blocks in this language.
-fn lines(language: &str) -> impl Iterator<Item = &'static str> {
+fn code_lines(language: &str) -> impl Iterator<Item = &'static str> {
     let blocks = TUTORIAL.split("```").skip(1).step_by(2);
     blocks.filter_map(move |block| block.strip_prefix(language)).flat_map(str::lines).filter(|line| !line.is_empty())
 }
@@ -29,18 +29,18 @@ fn lines(language: &str) -> impl Iterator<Item = &'static str> {
 #[test]
 fn the_tutorial_works_as_written() -> anyhow::Result<()> {
     let stack = Stack::up()?;
-    let script = PRELUDE.lines().chain(lines("sh")).collect::<Vec<_>>().join("\n");
+    let script = PRELUDE.lines().chain(code_lines("sh")).collect::<Vec<_>>().join("\n");
     let checkout = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
     let output = Command::new("bash").args(["-c", &script]).current_dir(checkout).output()?;
     // After a failure, the node is still paused.
     let _ = stack.compose(&["unpause"]);
 
-    let printed = String::from_utf8(output.stdout)?;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{}\n{printed}\n{errors}", errors.lines().last().unwrap_or_default());
-    for expected in lines("text") {
+    let stdout = String::from_utf8(output.stdout)?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{}\n{stdout}\n{stderr}", stderr.lines().last().unwrap_or_default());
+    for expected in code_lines("text") {
         let pattern = expected.split('…').map(|part| regex::escape(part.trim())).collect::<Vec<_>>().join(".*");
-        ensure!(Regex::new(&pattern)?.is_match(&printed), "no line like {expected:?} in:\n{printed}");
+        ensure!(Regex::new(&pattern)?.is_match(&stdout), "no line like {expected:?} in:\n{stdout}");
     }
     Ok(())
 }

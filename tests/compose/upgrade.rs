@@ -1,4 +1,4 @@
-//! The volumes that the first release's Compose file created start with today's file.
+//! Volumes created by the first release's Compose file must work with the current file.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ fn released_volumes_start_with_all_their_data() -> anyhow::Result<()> {
     poll::until("a Pod reaches the old Service", TIMEOUT, || {
         stack.kubectl("exec --namespace released deployment/web -- /echo get web:80/")?.ok()
     })?;
-    // The services that the release did not have adopt what it left.
+    // Services added since that release adopt the existing objects.
     poll::until("the old Node has a provider ID", TIMEOUT, || {
         let node = stack.kubectl("get node node-1 -o json")?.json()?;
         anyhow::ensure!(node["spec"]["providerID"] == "trireme://local/node-1", "{}", node["spec"]);

@@ -8,9 +8,9 @@ use std::{
 };
 
 use anyhow::ensure;
-use trireme_testkit::{Cluster, Options, installed, kubectl, poll, program};
+use trireme_testkit::{Cluster, Options, installed, kubectl, poll, trireme_binary};
 
-use crate::support::{self, LONG};
+use crate::support::{self, LONG_TIMEOUT};
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../examples/logbook");
 /// Built by `application/build-image.sh`.
@@ -18,48 +18,48 @@ const IMAGE: &str = "trireme.test/debian-apps:1";
 const FAST_AUTOSCALING: &str =
     "--set metrics-server.metric-resolution=10s --set controllers.horizontal-pod-autoscaler-sync-period=2s";
 /// Longer than the minute that the CronJob can take to be due.
-const VERY_LONG: Duration = Duration::from_secs(150);
+const CRON_JOB_TIMEOUT: Duration = Duration::from_secs(150);
 
 #[test]
 fn the_example_chart_runs_scales_and_keeps_its_rows() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(FAST_AUTOSCALING))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     install(&cluster)?;
     let address = kubectl("get service logbook-web --output jsonpath={.spec.clusterIP}")?;
-    let shows = |entry: &str| {
-        poll::until(entry, VERY_LONG, || {
+    let wait_for_entry = |entry: &str| {
+        poll::until(entry, CRON_JOB_TIMEOUT, || {
             let page = support::http_get(&address, 80, "/")?;
             ensure!(page.contains(entry), "the page is {page:?}");
             Ok(())
         })
     };
-    shows("migrated to revision 1")?;
+    wait_for_entry("migrated to revision 1")?;
 
     under_load(&address, || {
-        poll::until("the autoscaler to add Pods", VERY_LONG, || {
+        poll::until("the autoscaler to add Pods", CRON_JOB_TIMEOUT, || {
             let ready = kubectl("get deployment logbook-web --output jsonpath={.status.readyReplicas}")?;
             ensure!(ready == "3", "{}", kubectl("describe hpa logbook-web")?);
             Ok(())
         })
     })?;
-    shows("all is well")?;
+    wait_for_entry("all is well")?;
 
-    // Each page can show a new entry only if the database is up, and the earlier ones only if it has its data.
+    // The page can show a new entry only if the database is up, and the earlier ones only if it still has its data.
     kubectl("delete pod logbook-db-0")?;
     add_entry(&cluster, "after the deletion")?;
-    shows("after the deletion")?;
+    wait_for_entry("after the deletion")?;
     cluster.stop()?;
     cluster.start()?;
     let entries = add_entry(&cluster, "after the restart")?;
     for entry in ["migrated to revision 1", "all is well", "after the deletion"] {
         ensure!(entries.contains(entry), "{entry:?} is not among {entries:?}");
     }
-    shows("after the restart")
+    wait_for_entry("after the restart")
 }
 
 /// Installs the chart where Pods must meet the strictest Pod Security Standard.
 fn install(cluster: &Cluster) -> anyhow::Result<()> {
-    let mut load = Command::new(program()?);
+    let mut load = Command::new(trireme_binary()?);
     load.args(["image", "load", "--state-dir"]).arg(cluster.state()).arg(installed("images/debian-apps-1.tar"));
     kubectl::run(load, "")?.ok()?;
     cluster.kubectl("label namespace default pod-security.kubernetes.io/enforce=restricted")?.ok()?;
@@ -79,7 +79,7 @@ fn under_load(address: &str, work: impl FnOnce() -> anyhow::Result<()>) -> anyho
     thread::scope(|scope| {
         scope.spawn(|| {
             while !done.load(Ordering::Relaxed) {
-                let _lost_while_scaling = support::http_get(address, 80, "/");
+                let _ignored = support::http_get(address, 80, "/");
                 // Bounds the connections that conntrack has to remember.
                 thread::sleep(Duration::from_millis(1));
             }
@@ -94,5 +94,5 @@ fn under_load(address: &str, work: impl FnOnce() -> anyhow::Result<()>) -> anyho
 fn add_entry(cluster: &Cluster, text: &str) -> anyhow::Result<String> {
     let sql = format!("INSERT INTO entries (text) VALUES ('{text}'); SELECT text FROM entries");
     let psql = ["exec", "deployment/logbook-web", "--container=render", "--", "psql", "--command", &sql];
-    poll::until(text, LONG * 2, || cluster.kubectl_with(&psql, "")?.ok())
+    poll::until(text, LONG_TIMEOUT * 2, || cluster.kubectl_with(&psql, "")?.ok())
 }

@@ -7,10 +7,10 @@ use serde_json::Value;
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::containers;
-use crate::support::{LONG, WEB, http_get, is_ready, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, is_ready, items, ready_pods};
 
 #[test]
-fn a_deployment_runs_and_its_service_answers_from_both_pods() -> anyhow::Result<()> {
+fn a_deployment_runs_and_its_service_reaches_both_pods() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     let nodes = items(&cluster, "get nodes -o json")?;
     assert!(nodes.iter().all(is_ready) && nodes.len() == 1, "{nodes:?}");
@@ -20,20 +20,20 @@ fn a_deployment_runs_and_its_service_answers_from_both_pods() -> anyhow::Result<
 
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
-    let wanted: BTreeSet<String> =
+    let expected: BTreeSet<String> =
         pods.iter().filter_map(|p| p["metadata"]["name"].as_str().map(str::to_owned)).collect();
     let mut responders = BTreeSet::new();
-    poll::until("both Pods respond", LONG, || {
+    poll::until("both Pods respond", LONG_TIMEOUT, || {
         let body = http_get(address, 80, "/who")?;
         responders.extend(body.lines().next().and_then(|l| l.strip_prefix("pod: ")).map(str::to_owned));
-        if responders != wanted {
-            bail!("answered: {responders:?}, wanted: {wanted:?}");
+        if responders != expected {
+            bail!("responded: {responders:?}, expected: {expected:?}");
         }
         Ok(())
     })?;
 
     for pod in &pods {
-        assert!(containers::runs(&cluster, 1, &containers::id(pod)?)?);
+        assert!(containers::is_running(&cluster, 1, &containers::id(pod)?)?);
     }
     Ok(())
 }

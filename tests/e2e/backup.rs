@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_testkit::{Cluster, Options, kubectl, poll};
 use trireme_tests::history::History;
 
-use crate::support::{Ending, LONG, WEB, ready_pods};
+use crate::support::{KillOnDrop, LONG_TIMEOUT, WEB, ready_pods};
 
 /// See `fixtures/backup-format-1.md`.
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/fixtures/backup-format-1.backup");
@@ -27,7 +27,7 @@ const COLLECTIONS: [&str; 10] = [
 ];
 
 fn trireme(subcommand: &str, file: &Path, cluster: &Cluster, flags: &[&str]) -> anyhow::Result<Command> {
-    let mut command = Command::new(trireme_testkit::program()?);
+    let mut command = Command::new(trireme_testkit::trireme_binary()?);
     command.arg(subcommand).arg(file).arg("--state-dir").arg(cluster.state()).args(flags);
     command.env("TRIREME_BACKUP_PASSPHRASE", "throwaway");
     Ok(command)
@@ -52,11 +52,11 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     ready_pods(&original, "app=web", 2)?;
 
     let load = History::start(&original.kubeconfig(), 2)?;
-    load.more_writes()?;
-    let printed = run("backup", &file, &original, &[])?;
-    load.more_writes()?;
+    load.wait_for_writes()?;
+    let output = run("backup", &file, &original, &[])?;
+    load.wait_for_writes()?;
     drop(load);
-    let revision: i64 = printed.split_whitespace().nth(3).context("no revision")?.parse()?;
+    let revision: i64 = output.split_whitespace().nth(3).context("no revision")?.parse()?;
     let expected = objects(&original, &format!("?resourceVersion={revision}&resourceVersionMatch=Exact"))?;
     assert!(run("backup", &file, &original, &[]).unwrap_err().to_string().contains("already exists"));
     assert!(run("restore", &file, &original, &[]).unwrap_err().to_string().contains("is not empty"));
@@ -78,7 +78,7 @@ fn a_backup_under_load_is_restored_elsewhere() -> anyhow::Result<()> {
     assert_eq!(restored.kubectl(&watch)?.json()?["object"]["code"], 410);
 
     restored.start()?;
-    poll::until("a Pod serves again", LONG, || {
+    poll::until("a Pod serves again", LONG_TIMEOUT, || {
         let response = restored.kubectl("exec deployment/web -- /echo get web/")?.ok()?;
         ensure!(response.contains("pod: web-"), "{response}");
         Ok(())
@@ -95,15 +95,15 @@ fn a_format_1_backup_is_restored_and_backed_up_on_a_schedule() -> anyhow::Result
 
     let dir = tempfile::tempdir()?;
     let [oldest, older] = ["2001", "2002"].map(|year| dir.path().join(format!("trireme-{year}0101T000000Z.backup")));
-    let foreign = dir.path().join("notes.txt");
-    [&oldest, &older, &foreign].into_iter().try_for_each(|file| fs::write(file, ""))?;
-    let schedule = Ending(trireme("backup", dir.path(), &cluster, &["--every=1s", "--keep=2"])?.spawn()?);
-    poll::until("two new backups replace the old ones", LONG, || {
+    let unrelated = dir.path().join("notes.txt");
+    [&oldest, &older, &unrelated].into_iter().try_for_each(|file| fs::write(file, ""))?;
+    let schedule = KillOnDrop(trireme("backup", dir.path(), &cluster, &["--every=1s", "--keep=2"])?.spawn()?);
+    poll::until("two new backups replace the old ones", LONG_TIMEOUT, || {
         ensure!(!older.exists(), "not yet");
         Ok(())
     })?;
     drop(schedule);
-    assert!(foreign.exists() && !oldest.exists());
+    assert!(unrelated.exists() && !oldest.exists());
     let files = fs::read_dir(dir.path())?.flatten().map(|entry| entry.path());
     let latest = files.filter(|file| file.extension().is_some_and(|e| e == "backup")).max().context("no backup")?;
     run("restore", &latest, &cluster, &["--verify-only"]).map(drop)

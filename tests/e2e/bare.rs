@@ -19,16 +19,16 @@ use crate::support::is_ready;
 
 /// What Debian's `rustc` and `cargo` packages would install: a linker, and CA certificates for the crate registry. The
 /// test itself runs `ps`.
-const WITH_RUST: &str = "gcc,libc6-dev,ca-certificates,procps";
+const BASE_PACKAGES: &str = "gcc,libc6-dev,ca-certificates,procps";
 /// The host's name servers and trusted CAs, which any machine on this network has.
-const OF_THE_HOST: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
+const HOST_FILES: [&str; 2] = ["/etc/resolv.conf", "/etc/ssl/certs/ca-certificates.crt"];
 /// The host's address, the machine's address, and their subnet.
 const NETWORK: [&str; 3] = ["10.254.77.1", "10.254.77.2", "10.254.77.0/24"];
 const NAMESPACE: &str = "trireme-bare";
 const LINK: &str = "tri-bare";
 
 #[test]
-#[ignore = "compiles everything for release on a machine made for it: half an hour, and needs the network"]
+#[ignore = "builds a release in a fresh Debian root; takes half an hour and needs network access"]
 fn two_commands_on_a_bare_machine() -> anyhow::Result<()> {
     let mut machine = Machine::new()?;
     let outcome = check(&mut machine);
@@ -45,7 +45,7 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     let export = |name: &str| output.lines().map(str::trim).find(|l| l.starts_with(&format!("export {name}=")));
     let exports = [export("KUBECONFIG"), export("CONTAINERD_ADDRESS")];
     let exports: Vec<&str> = exports.into_iter().map(|e| e.context("no such line")).collect::<Result<_, _>>()?;
-    machine.shell = exports.join("; ");
+    machine.shell_prelude = exports.join("; ");
 
     let nodes = machine.json("kubectl get nodes -o json")?;
     assert!(nodes.len() == 1 && nodes.iter().all(is_ready), "{nodes:?}");
@@ -77,13 +77,14 @@ fn check(machine: &mut Machine) -> anyhow::Result<()> {
     println!("{}", machine.run("cd ~/trireme && cargo xtask up")?);
     println!("{}", machine.run("cd ~/trireme && target/release/trireme down")?);
     // Match by process name, because command lines contain the same words, including this shell's.
-    let left = machine.run("ps -eo stat=,comm= | grep -E '^[^Z]\\S* +(trireme-|containerd|nats-server)' || true")?;
-    assert_eq!(left, "", "`down` stops it all");
+    let leftover =
+        machine.run("ps -eo stat=,comm= | grep -E '^[^Z]\\S* +(trireme-|containerd|nats-server)' || true")?;
+    assert_eq!(leftover, "", "`down` must stop every process");
     println!("{}", machine.run("cd ~/trireme && cargo xtask up --no-build")?);
     assert_eq!(
         machine.json("kubectl get pods -A -o json")?.iter().map(uid).collect::<Vec<_>>(),
         pods.iter().map(uid).collect::<Vec<_>>(),
-        "the next `up` finds everything as it was"
+        "the next `up` must preserve the Pods"
     );
     machine.run("cd ~/trireme && target/release/trireme down").map(drop)
 }
@@ -99,25 +100,27 @@ struct Machine {
     /// The host PID of that process.
     pid: u32,
     /// The shell commands that the user has already entered.
-    shell: String,
+    shell_prelude: String,
 }
 
 impl Machine {
     fn new() -> anyhow::Result<Self> {
         let root = tempfile::Builder::new().prefix("trireme-bare-").tempdir()?;
         let path = root.path();
-        host(Command::new("debootstrap").args(["--variant=minbase", "--include", WITH_RUST, "bookworm"]).arg(path))?;
+        run_on_host(
+            Command::new("debootstrap").args(["--variant=minbase", "--include", BASE_PACKAGES, "bookworm"]).arg(path),
+        )?;
         let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
         let clone = path.join("root/trireme");
-        host(Command::new("git").args(["clone", "--quiet"]).arg(&repository).arg(&clone))?;
+        run_on_host(Command::new("git").args(["clone", "--quiet"]).arg(&repository).arg(&clone))?;
         let _ = fs::remove_file(path.join("etc/resolv.conf"));
-        for file in OF_THE_HOST {
+        for file in HOST_FILES {
             if Path::new(file).exists() {
                 fs::copy(file, path.join(file.trim_start_matches('/'))).context(file)?;
             }
         }
         fs::copy(installed("bin/kubectl"), path.join("usr/local/bin/kubectl")).context("kubectl")?;
-        let sysroot = PathBuf::from(host(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
+        let sysroot = PathBuf::from(run_on_host(Command::new("rustc").args(["--print", "sysroot"]))?.trim());
         fs::create_dir_all(path.join("opt/rust"))?;
 
         let target = std::env::var("TRIREME_BARE_TARGET").ok().map(|directory| {
@@ -126,7 +129,7 @@ impl Machine {
             )
         });
 
-        network()?;
+        set_up_network()?;
         let script = format!(
             "set -e; root={root}; mount --bind $root $root; mount --bind {rust} $root/opt/rust; \
              mount -o remount,bind,ro $root/opt/rust; mount -t sysfs sysfs $root/sys; \
@@ -143,14 +146,14 @@ impl Machine {
             .args(["sh", "-c", &script])
             .stdin(Stdio::null())
             .spawn()?;
-        let mut machine = Self { root, pid: init.id(), init, shell: "true".to_owned() };
-        machine.pid = poll::until("the machine's first process", Duration::from_secs(10), || machine.first_process())?;
+        let mut machine = Self { root, pid: init.id(), init, shell_prelude: "true".to_owned() };
+        machine.pid = poll::until("the machine's first process", Duration::from_secs(10), || machine.init_pid())?;
         poll::until("the machine", Duration::from_secs(10), || machine.run("test -e /run/made").map(drop))?;
         Ok(machine)
     }
 
     /// `unshare` forks: its child is the machine's process 1.
-    fn first_process(&self) -> anyhow::Result<u32> {
+    fn init_pid(&self) -> anyhow::Result<u32> {
         let file = format!("/proc/{0}/task/{0}/children", self.init.id());
         let children = fs::read_to_string(&file)?;
         children.split_whitespace().next().with_context(|| format!("{file} is empty"))?.parse().map_err(Into::into)
@@ -162,9 +165,9 @@ impl Machine {
         let path = "/opt/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
         let mut command = Command::new("nsenter");
         command.args(["--target", &pid, "--mount", "--pid", "--uts", "--net", "--root"]);
-        command.args(["bash", "-c", &format!("cd /root; {}; {line}", self.shell)]).env_clear().current_dir("/");
+        command.args(["bash", "-c", &format!("cd /root; {}; {line}", self.shell_prelude)]).env_clear().current_dir("/");
         command.envs([("PATH", path), ("HOME", "/root")]);
-        host(&mut command)
+        run_on_host(&mut command)
     }
 
     /// The items that a command line prints as a JSON list.
@@ -178,29 +181,29 @@ impl Drop for Machine {
     fn drop(&mut self) {
         let _ = self.init.kill();
         let _ = self.init.wait();
-        let _ = host(Command::new("ip").args(["link", "delete", LINK]));
-        let _ = host(Command::new("ip").args(["netns", "delete", NAMESPACE]));
-        let _ = host(Command::new("nft").args(["delete", "table", "ip", NAMESPACE]));
-        eprintln!("{} is removed", self.root.path().display());
+        let _ = run_on_host(Command::new("ip").args(["link", "delete", LINK]));
+        let _ = run_on_host(Command::new("ip").args(["netns", "delete", NAMESPACE]));
+        let _ = run_on_host(Command::new("nft").args(["delete", "table", "ip", NAMESPACE]));
+        eprintln!("{} was removed", self.root.path().display());
     }
 }
 
 /// Sets up the machine's network: one link to the host, with NAT.
-fn network() -> anyhow::Result<()> {
-    let [ours, its, all] = NETWORK;
-    let lines = format!(
+fn set_up_network() -> anyhow::Result<()> {
+    let [host_ip, machine_ip, subnet] = NETWORK;
+    let script = format!(
         "set -e; ip netns add {NAMESPACE}; ip link add {LINK} type veth peer name eth0 netns {NAMESPACE}; \
-         ip address add {ours}/24 dev {LINK}; ip link set {LINK} up; \
-         ip -n {NAMESPACE} link set lo up; ip -n {NAMESPACE} address add {its}/24 dev eth0; \
-         ip -n {NAMESPACE} link set eth0 up; ip -n {NAMESPACE} route add default via {ours}; \
+         ip address add {host_ip}/24 dev {LINK}; ip link set {LINK} up; \
+         ip -n {NAMESPACE} link set lo up; ip -n {NAMESPACE} address add {machine_ip}/24 dev eth0; \
+         ip -n {NAMESPACE} link set eth0 up; ip -n {NAMESPACE} route add default via {host_ip}; \
          sysctl -qw net.ipv4.ip_forward=1; nft add table ip {NAMESPACE}; \
          nft 'add chain ip {NAMESPACE} out {{ type nat hook postrouting priority 100; }}'; \
-         nft add rule ip {NAMESPACE} out ip saddr {all} masquerade"
+         nft add rule ip {NAMESPACE} out ip saddr {subnet} masquerade"
     );
-    host(Command::new("sh").args(["-c", &lines])).map(drop)
+    run_on_host(Command::new("sh").args(["-c", &script])).map(drop)
 }
 
-fn host(command: &mut Command) -> anyhow::Result<String> {
+fn run_on_host(command: &mut Command) -> anyhow::Result<String> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("{command:?}"))?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     if !output.status.success() {

@@ -15,16 +15,16 @@ use rustls::{
 };
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
-const FORGERY: &str = "PUB watch.1 2\r\n{}\r\nPING\r\n";
+const FORGED_PUBLISH: &str = "PUB watch.1 2\r\n{}\r\nPING\r\n";
 
 #[test]
-fn only_members_publish_and_only_api_servers_hear() -> anyhow::Result<()> {
+fn only_members_publish_and_only_api_servers_subscribe() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver"))?;
     // The services themselves can connect.
     for service in ["store-1", "apiserver"] {
-        poll::until("the bus is joined", LONG, || {
+        poll::until("the service connects to the bus", LONG_TIMEOUT, || {
             let log = cluster.log(service);
             log.contains("connected to the bus").then_some(()).with_context(|| log)
         })?;
@@ -32,16 +32,16 @@ fn only_members_publish_and_only_api_servers_hear() -> anyhow::Result<()> {
     let port = cluster.port("nats")?;
     let pki = cluster.state().join("pki");
 
-    let plain = output(&mut connect(port)?.1, FORGERY);
-    assert!(!plain.contains("PONG"), "without TLS: {plain}");
-    let unknown = output(&mut secured(port, &pki, None)?, FORGERY);
-    assert!(!unknown.contains("PONG"), "without a certificate: {unknown}");
-    let operator = output(&mut secured(port, &pki, Some("operator"))?, FORGERY);
+    let plaintext = exchange(&mut connect(port)?.1, FORGED_PUBLISH);
+    assert!(!plaintext.contains("PONG"), "without TLS: {plaintext}");
+    let anonymous = exchange(&mut connect_tls(port, &pki, None)?, FORGED_PUBLISH);
+    assert!(!anonymous.contains("PONG"), "without a certificate: {anonymous}");
+    let operator = exchange(&mut connect_tls(port, &pki, Some("operator"))?, FORGED_PUBLISH);
     assert!(!operator.contains("PONG"), "signed by the store CA, but not a bus user: {operator}");
-    let apiserver = output(&mut secured(port, &pki, Some("apiserver-store-client"))?, FORGERY);
+    let apiserver = exchange(&mut connect_tls(port, &pki, Some("apiserver-store-client"))?, FORGED_PUBLISH);
     assert!(apiserver.contains("Permissions Violation for Publish"), "an API server: {apiserver}");
-    let listen = "SUB watch.> 1\r\nPING\r\n";
-    let member = output(&mut secured(port, &pki, Some("store-store-1"))?, listen);
+    let subscribe = "SUB watch.> 1\r\nPING\r\n";
+    let member = exchange(&mut connect_tls(port, &pki, Some("store-store-1"))?, subscribe);
     assert!(member.contains("Permissions Violation for Subscription"), "a member: {member}");
     Ok(())
 }
@@ -50,13 +50,13 @@ fn only_members_publish_and_only_api_servers_hear() -> anyhow::Result<()> {
 fn connect(port: u16) -> anyhow::Result<(String, TcpStream)> {
     let stream = TcpStream::connect(("127.0.0.1", port))?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    let mut introduction = String::new();
-    BufReader::with_capacity(1, stream.try_clone()?).read_line(&mut introduction)?;
-    Ok((introduction, stream))
+    let mut greeting = String::new();
+    BufReader::with_capacity(1, stream.try_clone()?).read_line(&mut greeting)?;
+    Ok((greeting, stream))
 }
 
 /// Connects over TLS, with the client certificate of this name or with none.
-fn secured(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> {
+fn connect_tls(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<StreamOwned<ClientConnection, TcpStream>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(pki.join("store-ca.crt"))?)?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -73,8 +73,8 @@ fn secured(port: u16, pki: &Path, name: Option<&str>) -> anyhow::Result<StreamOw
     Ok(StreamOwned::new(connection, connect(port)?.1))
 }
 
-/// The server's output until it goes silent or closes the connection.
-fn output(stream: &mut (impl std::io::Read + std::io::Write), lines: &str) -> String {
+/// Sends `lines`, and returns the server's output until it goes silent or closes the connection.
+fn exchange(stream: &mut (impl std::io::Read + std::io::Write), lines: &str) -> String {
     let hello = "CONNECT {\"verbose\":false,\"pedantic\":false,\"tls_required\":true}\r\n";
     // The server may close a rejected client's connection before everything is sent.
     let _sent = stream.write_all(format!("{hello}{lines}").as_bytes()).and_then(|()| stream.flush());

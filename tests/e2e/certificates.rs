@@ -5,10 +5,10 @@ use serde_json::json;
 use trireme_testkit::{Cluster, Options, poll};
 use trireme_tests::certificates::User;
 
-use crate::support::{LONG, condition};
+use crate::support::{LONG_TIMEOUT, condition};
 
 #[test]
-fn who_is_approved_gets_a_certificate_that_opens_the_door() -> anyhow::Result<()> {
+fn an_approved_csr_yields_a_working_client_certificate() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     let jane = User::new("jane", "team-a")?;
     let request_certificate = |name: &str, usage: &str| {
@@ -18,15 +18,15 @@ fn who_is_approved_gets_a_certificate_that_opens_the_door() -> anyhow::Result<()
 
     request_certificate("jane", "client auth")?;
     let directory = tempfile::tempdir()?;
-    let identity = poll::until("a certificate", LONG, || {
+    let identity = poll::until("a certificate", LONG_TIMEOUT, || {
         jane.flags(&cluster.kubectl("get csr jane -o json")?.json()?, directory.path())
     })?;
-    let who = cluster.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;
-    assert_eq!(who["status"]["userInfo"]["username"], "jane", "{who}");
-    assert_eq!(who["status"]["userInfo"]["groups"], json!(["team-a", "system:authenticated"]), "{who}");
+    let whoami = cluster.kubectl(&format!("{identity} auth whoami -o json"))?.json()?;
+    assert_eq!(whoami["status"]["userInfo"]["username"], "jane", "{whoami}");
+    assert_eq!(whoami["status"]["userInfo"]["groups"], json!(["team-a", "system:authenticated"]), "{whoami}");
 
     request_certificate("server", "server auth")?;
-    poll::until("a refusal", LONG, || {
+    poll::until("the CSR to fail", LONG_TIMEOUT, || {
         let request = cluster.kubectl("get csr server -o json")?.json()?;
         if condition(&request, "Failed") != "True" {
             bail!("{}", request["status"]);

@@ -28,20 +28,20 @@ pub(crate) fn ctr(cluster: &Cluster, node: u8, arguments: &[&str]) -> anyhow::Re
     Ok(String::from_utf8(output.stdout)?)
 }
 
-/// The id of a Pod's first container.
+/// The ID of a Pod's first container.
 pub(crate) fn id(pod: &Value) -> anyhow::Result<String> {
     let id = pod["status"]["containerStatuses"][0]["containerID"].as_str().context("containerID")?;
     Ok(id.strip_prefix("containerd://").context("scheme of containerID")?.to_owned())
 }
 
-/// Whether containerd runs the container.
-pub(crate) fn runs(cluster: &Cluster, node: u8, id: &str) -> anyhow::Result<bool> {
+/// Whether the container is running in containerd.
+pub(crate) fn is_running(cluster: &Cluster, node: u8, id: &str) -> anyhow::Result<bool> {
     Ok(pid(cluster, node, id)?.is_some())
 }
 
 /// `kill -9` of a container's process.
 pub(crate) fn kill_process(cluster: &Cluster, node: u8, id: &str) -> anyhow::Result<()> {
-    let pid = pid(cluster, node, id)?.with_context(|| format!("container {id} does not run"))?;
+    let pid = pid(cluster, node, id)?.with_context(|| format!("container {id} is not running"))?;
     kill(Pid::from_raw(pid), Signal::SIGKILL).context("kill")
 }
 

@@ -1,4 +1,4 @@
-//! A CSI volume from attachment to detachment, with a mock driver. The test plays the attacher and the resizer.
+//! A CSI volume from attachment to detachment, with a mock driver. The test acts as the attacher and the resizer.
 
 use std::{
     fs,
@@ -25,7 +25,7 @@ use trireme_proto::{
 };
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG, items};
+use crate::support::{LONG_TIMEOUT, items};
 
 const VOLUME: &str = "---
 {apiVersion: v1, kind: Secret, metadata: {name: disk}, stringData: {password: hunter2}}
@@ -150,10 +150,10 @@ impl Node for Driver {
 
 /// Waits until the only VolumeAttachment is for this node, and sets its status.
 fn attach(cluster: &Cluster, node: &str, status: serde_json::Value) -> anyhow::Result<()> {
-    let name = poll::until("the VolumeAttachment", LONG, || {
-        let all = items(cluster, "get volumeattachments -o json")?;
-        ensure!(all.len() == 1 && all[0]["spec"]["nodeName"] == node, "{all:?}");
-        Ok(all[0]["metadata"]["name"].as_str().unwrap().to_owned())
+    let name = poll::until("the VolumeAttachment", LONG_TIMEOUT, || {
+        let attachments = items(cluster, "get volumeattachments -o json")?;
+        ensure!(attachments.len() == 1 && attachments[0]["spec"]["nodeName"] == node, "{attachments:?}");
+        Ok(attachments[0]["metadata"]["name"].as_str().unwrap().to_owned())
     })?;
     let patch = json!({"status": status});
     cluster
@@ -162,12 +162,12 @@ fn attach(cluster: &Cluster, node: &str, status: serde_json::Value) -> anyhow::R
         .map(drop)
 }
 
-fn explains(cluster: &Cluster, pod: &str, cause: &str) -> anyhow::Result<()> {
-    poll::until(cause, LONG, || {
-        let mut why = std::process::Command::new(trireme_testkit::program()?);
+fn wait_for_diagnosis(cluster: &Cluster, pod: &str, expected: &str) -> anyhow::Result<()> {
+    poll::until(expected, LONG_TIMEOUT, || {
+        let mut why = std::process::Command::new(trireme_testkit::trireme_binary()?);
         let output = why.args(["why", pod, "--kubeconfig"]).arg(cluster.kubeconfig()).output()?;
         let text = String::from_utf8(output.stdout)?;
-        ensure!(text.contains(cause), "{text}");
+        ensure!(text.contains(expected), "{text}");
         Ok(())
     })
 }
@@ -177,7 +177,7 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     let (data, calls) = (tempfile::tempdir()?, Arc::<Mutex<Vec<String>>>::default());
     let runtime = tokio::runtime::Runtime::new()?;
     let cluster = Cluster::up(Options::new("--nodes 2"))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     for node in [1, 2] {
         let _context = runtime.enter();
         Driver { node, data: data.path().to_owned(), calls: calls.clone() }.serve(&cluster.state())?;
@@ -189,7 +189,7 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     cluster.apply(VOLUME)?;
     cluster.apply(&POD.replace("NODE", "node-1"))?;
     attach(&cluster, "node-1", json!({"attached": false, "attachError": {"message": "QuotaExceeded"}}))?;
-    explains(&cluster, "pod/on-node-1", "QuotaExceeded")?;
+    wait_for_diagnosis(&cluster, "pod/on-node-1", "QuotaExceeded")?;
     attach(&cluster, "node-1", json!({"attached": true, "attachError": null, "attachmentMetadata": {"lun": "1"}}))?;
     kubectl("wait pod/on-node-1 --for=condition=Ready --timeout=90s")?;
     kubectl("exec on-node-1 -- /echo write /data/rows 42")?;
@@ -197,12 +197,12 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     assert_eq!(in_use, r#"["kubernetes.io/csi/disk.example.com^vol-1"]"#);
 
     cluster.apply(&POD.replace("NODE", "node-2"))?;
-    explains(&cluster, "pod/on-node-2", "Volume is already used by pod(s) on-node-1")?;
+    wait_for_diagnosis(&cluster, "pod/on-node-2", "Volume is already used by pod(s) on-node-1")?;
 
-    // The kubelet misses the deletion, and has only its directories to go by.
+    // The kubelet misses the deletion, so it must reconstruct the volume from its directories.
     cluster.kill("kubelet-1")?;
     kubectl("delete pod on-node-1 --force --grace-period=0")?;
-    poll::until("the volume stays attached", LONG, || {
+    poll::until("the volume stays attached", LONG_TIMEOUT, || {
         ensure!(kubectl("get events")?.contains("already exclusively attached"));
         Ok(())
     })?;
@@ -210,7 +210,7 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     kubectl(&format!("patch pv disk -p {size}"))?;
     let pending = json!({"status": {"allocatedResourceStatuses": {"storage": "NodeResizePending"}}});
     kubectl(&format!("patch pvc data --subresource=status -p {pending}"))?;
-    // It has read the claim before, and would notice the expansion only at its next refresh.
+    // This kubelet has already read the claim, and would notice the expansion only at its next refresh.
     cluster.kill("kubelet-2")?;
     cluster.start()?;
 
@@ -219,7 +219,7 @@ fn a_volume_moves_between_nodes_and_is_never_on_both() -> anyhow::Result<()> {
     assert_eq!(kubectl("exec on-node-2 -- /echo cat /data/rows")?, "42");
     assert_eq!(kubectl("get pvc data -o jsonpath={.status.capacity.storage}")?, "2Gi");
     kubectl("delete pod on-node-2 --timeout=60s")?;
-    poll::until("the detachment", LONG, || {
+    poll::until("the detachment", LONG_TIMEOUT, || {
         ensure!(items(&cluster, "get volumeattachments -o json")?.is_empty());
         Ok(())
     })?;

@@ -3,7 +3,7 @@
 use trireme_testkit::{Cluster, Options};
 
 /// The example from the CRD documentation.
-pub(crate) const DEFINITION: &str = "
+pub(crate) const CRD: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: crontabs.stable.example.com}
@@ -32,19 +32,19 @@ spec: {cronSpec: '* * * * */5', replicas: 2}
 ";
 
 #[test]
-fn a_defined_kind_is_applied_shown_scaled_and_goes_with_its_definition() -> anyhow::Result<()> {
+fn a_custom_resource_is_applied_listed_scaled_and_deleted_with_its_crd() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
-    cluster.apply(DEFINITION)?;
+    cluster.apply(CRD)?;
     cluster.kubectl("wait --for=condition=Established crd/crontabs.stable.example.com --timeout=30s")?.ok()?;
     cluster.apply(OBJECT)?;
-    let shown = cluster.kubectl("get ct --no-headers")?.ok()?;
-    assert!(shown.starts_with("mine   * * * * */5"), "{shown}");
+    let table = cluster.kubectl("get ct --no-headers")?.ok()?;
+    assert!(table.starts_with("mine   * * * * */5"), "{table}");
     assert!(cluster.kubectl("get all")?.ok()?.contains("crontab.stable.example.com/mine"));
     cluster.kubectl("scale ct mine --replicas=3")?.ok()?;
     assert_eq!(cluster.kubectl("get ct mine -o jsonpath={.spec.replicas}")?.ok()?, "3");
 
-    let rejected = cluster.apply(&OBJECT.replace("replicas: 2", "replicas: 0")).unwrap_err().to_string();
-    assert!(rejected.contains("spec.replicas in body should be greater than or equal to 1"), "{rejected}");
+    let error = cluster.apply(&OBJECT.replace("replicas: 2", "replicas: 0")).unwrap_err().to_string();
+    assert!(error.contains("spec.replicas in body should be greater than or equal to 1"), "{error}");
 
     cluster.kubectl("delete crd crontabs.stable.example.com --timeout=30s")?.ok()?;
     assert!(cluster.kubectl("get ct")?.ok().is_err());

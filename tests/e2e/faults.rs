@@ -6,23 +6,23 @@ use trireme_tests::history::History;
 use crate::support::{WEB, ready_pods};
 
 #[test]
-fn killing_services_loses_and_doubles_nothing() -> anyhow::Result<()> {
+fn killing_services_loses_and_duplicates_no_writes() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     cluster.apply(WEB)?;
     ready_pods(&cluster, "app=web", 2)?;
     let history = History::start(&cluster.kubeconfig(), 4)?;
     let processes = cluster.processes()?;
     for process in &processes {
-        history.more_writes()?;
+        history.wait_for_writes()?;
         cluster.kill(process)?;
         cluster.start()?;
     }
-    history.more_writes()?;
+    history.wait_for_writes()?;
     for process in &processes {
         cluster.kill(process)?;
     }
     cluster.start()?;
-    history.more_writes()?;
+    history.wait_for_writes()?;
     let acknowledged = history.verify()?;
     assert!(acknowledged > 100, "only {acknowledged} writes were acknowledged");
     cluster.kubectl("scale deployment web --replicas=3")?.ok()?;
@@ -31,19 +31,19 @@ fn killing_services_loses_and_doubles_nothing() -> anyhow::Result<()> {
 
 /// The bus is unavailable for a while. Its messages are only hints, so nothing is lost.
 #[test]
-fn the_bus_may_go_away() -> anyhow::Result<()> {
+fn a_bus_outage_loses_nothing() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver"))?;
     let history = History::start(&cluster.kubeconfig(), 4)?;
-    history.more_writes()?;
+    history.wait_for_writes()?;
     cluster.kill("nats")?;
     for _ in 0..20 {
-        history.more_writes()?;
-        history.watched()?;
+        history.wait_for_writes()?;
+        history.wait_for_watcher()?;
     }
     cluster.start()?;
     for _ in 0..20 {
-        history.more_writes()?;
-        history.watched()?;
+        history.wait_for_writes()?;
+        history.wait_for_watcher()?;
     }
     history.verify().map(|_| ())
 }

@@ -1,4 +1,5 @@
-//! The chart in helm/trireme. Real Helm installs it on a *host* cluster, and its Pods are the control plane of a *hosted* one.
+//! The chart in helm/trireme. Real Helm installs it on a *host* cluster, and its Pods are the control plane of a
+//! *hosted* one.
 
 mod monitoring;
 mod pki;
@@ -18,7 +19,7 @@ use trireme_testkit::{Cluster, Options, poll};
 use self::release::Release;
 use crate::{
     machines::{self, Router},
-    support::{self, LONG},
+    support::{self, LONG_TIMEOUT},
 };
 
 const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../helm/trireme");
@@ -30,14 +31,14 @@ const NAMESPACES: [&str; 4] = ["north", "east", "south", "west"];
 fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::Result<()> {
     let host = Cluster::up(Options::new("--no-metrics-server --no-recorder"))?;
     let release = Release::install(&host)?;
-    let hosted = |line: &str| poll::until(line, LONG, || release.hosted(line)?.ok());
+    let hosted = |args: &str| poll::until(args, LONG_TIMEOUT, || release.hosted(args)?.ok());
 
     release.hosted("create secret generic before --from-literal=key=value")?.ok()?;
     for namespace in NAMESPACES {
         release.hosted(&format!("create namespace {namespace}"))?.ok()?;
         release.hosted(&format!("create deployment web --namespace={namespace} --image=web"))?.ok()?;
     }
-    let first_pods = pods(&release, 1)?;
+    let first_pods = wait_for_pods(&release, 1)?;
     let keys = release.secret("pki")?;
 
     let acknowledged = while_writing(&release, || {
@@ -50,16 +51,16 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
     })?;
 
     let stored = hosted("get configmaps --output=name")?;
-    let stored: BTreeSet<&str> = stored.lines().filter_map(|line| line.strip_prefix("configmap/")).collect();
+    let stored: BTreeSet<&str> = stored.lines().filter_map(|args| args.strip_prefix("configmap/")).collect();
     let lost: Vec<&String> = acknowledged.iter().filter(|name| !stored.contains(name.as_str())).collect();
-    ensure!(acknowledged.len() >= 5 && lost.is_empty(), "of {} writes, these are lost: {lost:?}", acknowledged.len());
+    ensure!(acknowledged.len() >= 5 && lost.is_empty(), "of {} writes, these were lost: {lost:?}", acknowledged.len());
     ensure!(scale(&release, 3)?.is_superset(&first_pods), "a Pod was replaced");
     ensure!(hosted("get secret before --output=jsonpath={.data.key}")? == "dmFsdWU=", "the Secret has changed");
     ensure!(release.secret("pki")? == keys, "the keys have changed");
-    acknowledged.iter().try_for_each(|name| is_recorded_once(&release, name))?;
+    acknowledged.iter().try_for_each(|name| check_recorded_once(&release, name))?;
 
     release.helm("test", &[])?;
-    has_traces(&release)?;
+    check_traces(&release)?;
     monitoring::check_metric_names(&release)?;
     monitoring::check_metrics_are_private(&release)?;
     release.host("create job renewal --from=cronjob/demo-trireme-pki-renewal")?;
@@ -73,34 +74,34 @@ fn a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback() -> anyhow::R
 #[test]
 fn machines_join_a_hosted_cluster() -> anyhow::Result<()> {
     let router = Router::new()?;
-    let node_ports = format!("--set proxy.nodeport-addresses={}/32", machines::HOST);
+    let node_ports = format!("--set proxy.nodeport-addresses={}/32", machines::HOST_IP);
     let host = Cluster::up(Options::new(&format!("--no-metrics-server --no-recorder {node_ports}")))?;
     let release = Release::install(&host)?;
     let exposed = "--set=apiserver.service.type=NodePort,apiserver.service.nodePort=30443";
     release.helm("upgrade", &[CHART, VALUES, "--wait", exposed])?;
-    let kubeconfig = release.kubeconfig_for(&format!("{}:30443", machines::HOST))?;
-    let printed = poll::until("a token", LONG, || machines::token(&kubeconfig, "create"))?;
+    let kubeconfig = release.kubeconfig_for(&format!("{}:30443", machines::HOST_IP))?;
+    let join_output = poll::until("a token", LONG_TIMEOUT, || machines::token(&kubeconfig, "create"))?;
 
     let mut joined = [router.machine("east", 81)?, router.machine("west", 82)?];
-    joined.iter_mut().try_for_each(|machine| machine.join(&printed))?;
-    let kubectl = |line: &str| release.hosted(line);
-    ["east", "west"].iter().try_for_each(|node| machines::serve_on(&kubectl, node))?;
+    joined.iter_mut().try_for_each(|machine| machine.join(&join_output))?;
+    let kubectl = |args: &str| release.hosted(args);
+    ["east", "west"].iter().try_for_each(|node| machines::deploy_echo_on(&kubectl, node))?;
     machines::check_connectivity(&kubectl, &["east", "west"])
 }
 
 /// The recorder was replaced twice too, and keeps its position in PostgreSQL.
-fn is_recorded_once(release: &Release<'_>, config_map: &str) -> anyhow::Result<()> {
-    let line = format!("get --raw=/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:{config_map}");
-    poll::until(&format!("the history of {config_map}"), LONG * 2, || {
-        let history = release.hosted(&line)?.json()?;
+fn check_recorded_once(release: &Release<'_>, config_map: &str) -> anyhow::Result<()> {
+    let args = format!("get --raw=/apis/history.trireme.dev/v1/namespaces/default/histories/configmaps:{config_map}");
+    poll::until(&format!("the history of {config_map}"), LONG_TIMEOUT * 2, || {
+        let history = release.hosted(&args)?.json()?;
         ensure!(history["changes"].as_array().is_some_and(|changes| changes.len() == 1), "{history}");
         Ok(())
     })
 }
 
-fn has_traces(release: &Release<'_>) -> anyhow::Result<()> {
+fn check_traces(release: &Release<'_>) -> anyhow::Result<()> {
     let jaeger = release.host("get service demo-trireme-jaeger --output=jsonpath={.spec.clusterIP}")?;
-    poll::until("spans in Jaeger", LONG, || {
+    poll::until("spans in Jaeger", LONG_TIMEOUT, || {
         let services = support::http_get(&jaeger, 16686, "/api/services")?;
         ensure!(services.contains("apiserver") && services.contains("store"), "{services}");
         Ok(())
@@ -110,15 +111,15 @@ fn has_traces(release: &Release<'_>) -> anyhow::Result<()> {
 /// Scales the Deployment in each namespace, and returns the UIDs of all Pods.
 fn scale(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<String>> {
     for namespace in NAMESPACES {
-        let line = format!("scale deployment web --namespace={namespace} --replicas={replicas}");
-        poll::until(&line, LONG, || release.hosted(&line)?.ok())?;
+        let args = format!("scale deployment web --namespace={namespace} --replicas={replicas}");
+        poll::until(&args, LONG_TIMEOUT, || release.hosted(&args)?.ok())?;
     }
-    pods(release, replicas)
+    wait_for_pods(release, replicas)
 }
 
 /// Waits until there are exactly `replicas` Pods per namespace, and returns their UIDs.
-fn pods(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<String>> {
-    poll::until("the controllers to create Pods", LONG * 2, || {
+fn wait_for_pods(release: &Release<'_>, replicas: usize) -> anyhow::Result<BTreeSet<String>> {
+    poll::until("the controllers to create Pods", LONG_TIMEOUT * 2, || {
         let uids = release.hosted("get pods --all-namespaces --output=jsonpath={.items[*].metadata.uid}")?.ok()?;
         let uids: BTreeSet<String> = uids.split_whitespace().map(str::to_owned).collect();
         ensure!(uids.len() == replicas * NAMESPACES.len(), "there are {} Pods", uids.len());

@@ -7,15 +7,15 @@ use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Options, Output, kubectl, poll, program};
+use trireme_testkit::{Cluster, Options, Output, kubectl, poll, trireme_binary};
 
-use crate::support::{LONG, WEB, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
 
-const JAEGER: &str = "http://jaeger.example:16686";
+const JAEGER_URL: &str = "http://jaeger.example:16686";
 /// Each has a length that is a multiple of three, so its base64 has no padding.
 const PASSWORDS: [&str; 3] = ["first-password-value!", "second-password-value", "rejected-password-value!"];
 
-const WIDGETS: &str = "
+const WIDGET_CRD: &str = "
 apiVersion: apiextensions.k8s.io/v1
 kind: CustomResourceDefinition
 metadata: {name: widgets.example.com}
@@ -32,7 +32,7 @@ spec:
 
 #[test]
 fn changes_are_recorded_with_their_users() -> anyhow::Result<()> {
-    let cluster = Cluster::up(Options::new(&format!("--set recorder.jaeger-url={JAEGER}")))?;
+    let cluster = Cluster::up(Options::new(&format!("--set recorder.jaeger-url={JAEGER_URL}")))?;
     for command in [
         "create role deployer --verb=get,patch --resource=deployments",
         "create rolebinding deployer --role=deployer --user=ann",
@@ -55,27 +55,27 @@ fn a_broken_deployment_is_traced_to_its_change(cluster: &Cluster) -> anyhow::Res
     let patched = cluster.kubectl_with(&["patch", "deploy/web", "--as=ann", "-o=json", "-p", &patch], "")?.json()?;
     let revision: i64 = patched["metadata"]["resourceVersion"].as_str().context("no resourceVersion")?.parse()?;
 
-    let change = poll::until("the change is recorded", LONG, || {
+    let change = poll::until("the change is recorded", LONG_TIMEOUT, || {
         let changes = changes(cluster, "deployment/web --skip-status")?;
         changes.into_iter().find(|change| change["revision"] == revision).context("not yet")
     })?;
     assert_eq!(change["user"], "ann");
     assert!(change["impersonator"].is_string(), "{change}");
-    assert_eq!(change["traceUrl"], format!("{JAEGER}/trace/{}", change["traceId"].as_str().context("no trace")?));
+    assert_eq!(change["traceUrl"], format!("{JAEGER_URL}/trace/{}", change["traceId"].as_str().context("no trace")?));
 
-    poll::until("history shows the diff and the rollout", LONG, || {
+    poll::until("history shows the diff and the rollout", LONG_TIMEOUT, || {
         let text = trireme(cluster, "history deploy web")?.ok()?;
-        let has_line = |sign, part| text.lines().any(|line| line.trim_start().starts_with(sign) && line.contains(part));
+        let has_line = |sign, part| text.lines().any(|args| args.trim_start().starts_with(sign) && args.contains(part));
         ensure!(has_line('-', "image: trireme.local/echo:1") && has_line('+', "image: trireme.local/none:1"), "{text}");
         ensure!(text.contains("updated by ann") && text.contains("Normal ScalingReplicaSet"), "{text}");
         Ok(())
     })?;
-    poll::until("why cites the change", LONG, || {
-        let answer = trireme(cluster, "why deployment/web -o json")?.json()?;
-        let cited =
-            list(&answer["evidence"]).find(|one| one["ref"] == format!("Deployment default/web revision {revision}"));
-        let text = cited.and_then(|one| one["text"].as_str()).unwrap_or_default();
-        ensure!(answer["component"] == "image" && text.contains("by ann") && text.contains("none:1"), "{answer}");
+    poll::until("why cites the change", LONG_TIMEOUT, || {
+        let diagnosis = trireme(cluster, "why deployment/web -o json")?.json()?;
+        let cited = list(&diagnosis["evidence"])
+            .find(|evidence| evidence["ref"] == format!("Deployment default/web revision {revision}"));
+        let text = cited.and_then(|evidence| evidence["text"].as_str()).unwrap_or_default();
+        ensure!(diagnosis["component"] == "image" && text.contains("by ann") && text.contains("none:1"), "{diagnosis}");
         Ok(())
     })?;
 
@@ -85,8 +85,8 @@ fn a_broken_deployment_is_traced_to_its_change(cluster: &Cluster) -> anyhow::Res
 }
 
 fn access_follows_rbac(cluster: &Cluster) -> anyhow::Result<()> {
-    let own = trireme(cluster, "history deploy/web --as ann -o json")?.json()?;
-    assert!(list(&own["changes"]).count() > 1 && own["events"].is_null(), "ann may not list Events: {own}");
+    let history = trireme(cluster, "history deploy/web --as ann -o json")?.json()?;
+    assert!(list(&history["changes"]).count() > 1 && history["events"].is_null(), "ann may not list Events: {history}");
     for denied in [
         "history deploy/web --as bob",
         "history deploy/web --as bob --at 1s",
@@ -107,15 +107,15 @@ fn access_follows_rbac(cluster: &Cluster) -> anyhow::Result<()> {
 
 /// The object is a custom resource, and its definition is deleted too.
 fn a_deleted_object_has_a_history(cluster: &Cluster) -> anyhow::Result<()> {
-    cluster.apply(WIDGETS)?;
+    cluster.apply(WIDGET_CRD)?;
     for size in [1, 2] {
         let widget = json!({"apiVersion": "example.com/v1", "kind": "Widget", "metadata": {"name": "w"}, "size": size});
-        poll::until("the Widget is applied", LONG, || cluster.apply(&widget.to_string()))?;
+        poll::until("the Widget is applied", LONG_TIMEOUT, || cluster.apply(&widget.to_string()))?;
     }
     cluster.kubectl("delete widget w")?.ok()?;
     cluster.kubectl("delete crd widgets.example.com")?.ok()?;
 
-    let changes = recorded(cluster, "widgets.example.com/w", 3)?;
+    let changes = wait_for_changes(cluster, "widgets.example.com/w", 3)?;
     let actions: Vec<_> = changes.iter().map(|change| &change["action"]).collect();
     assert_eq!(actions, ["Created", "Updated", "Deleted"]);
     assert!(changes.iter().all(|change| change["user"] != "" && change["user"] == changes[0]["user"]), "{changes:?}");
@@ -142,10 +142,10 @@ fn secret_values_are_not_stored(cluster: &Cluster) -> anyhow::Result<()> {
     assert_ne!(cluster.kubectl_with(&["patch", "secret/db", "--type=merge", "-p", &invalid], "")?.code, 0);
     let token = cluster.kubectl("create token default")?.ok()?;
 
-    let changes = recorded(cluster, "secret/db", 2)?;
+    let changes = wait_for_changes(cluster, "secret/db", 2)?;
     let paths: Vec<_> = list(&changes[1]["fields"]).map(|field| &field["path"]).collect();
     assert_eq!(paths, ["data.password"]);
-    poll::until("the requests are recorded", LONG, || {
+    poll::until("the requests are recorded", LONG_TIMEOUT, || {
         let rejected = audit(cluster, "--resource secret/db")?.iter().any(|record| record["code"].as_i64() > Some(399));
         let issued =
             audit(cluster, "--resource sa/default -n default")?.iter().any(|record| record["subresource"] == "token");
@@ -165,7 +165,7 @@ fn secret_values_are_not_stored(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 fn audit_records_are_filtered(cluster: &Cluster) -> anyhow::Result<()> {
-    let patches = poll::until("ann's patch is recorded", LONG, || {
+    let patches = poll::until("ann's patch is recorded", LONG_TIMEOUT, || {
         Some(audit(cluster, "--user ann --verb patch")?).filter(|records| !records.is_empty()).context("not yet")
     })?;
     let [patch] = &patches[..] else { panic!("{patches:?}") };
@@ -176,9 +176,9 @@ fn audit_records_are_filtered(cluster: &Cluster) -> anyhow::Result<()> {
 
     let time = patch["time"].as_str().context("no time")?;
     assert_eq!(audit(cluster, &format!("--user ann --resource deploy --since {time} --until {time}"))?, patches);
-    for nothing in ["--user ann --verb delete", "--user ann --resource pods", "--until 1d", "--user ann -n kube-public"]
+    for filter in ["--user ann --verb delete", "--user ann --resource pods", "--until 1d", "--user ann -n kube-public"]
     {
-        assert_eq!(audit(cluster, nothing)?, Vec::<Value>::new(), "{nothing}");
+        assert_eq!(audit(cluster, filter)?, Vec::<Value>::new(), "{filter}");
     }
     let table = trireme(cluster, "audit --user ann --verb patch")?.ok()?;
     assert!(table.starts_with("TIME") && table.contains("deployments.apps/web"), "{table}");
@@ -188,16 +188,19 @@ fn audit_records_are_filtered(cluster: &Cluster) -> anyhow::Result<()> {
 fn the_cluster_works_without_the_recorder(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.kill("recorder")?;
     assert!(trireme(cluster, "history deploy/web")?.stderr.contains("the recorder is unavailable"));
-    let answer = trireme(cluster, "why deployment/web -o json")?.json()?;
-    assert!(answer["component"] == "image" && answer.to_string().contains("the recorder is unavailable"), "{answer}");
+    let diagnosis = trireme(cluster, "why deployment/web -o json")?.json()?;
+    assert!(
+        diagnosis["component"] == "image" && diagnosis.to_string().contains("the recorder is unavailable"),
+        "{diagnosis}"
+    );
 
     // An edit makes the aggregator check the server at once.
     cluster
         .kubectl("patch apiservice v1.history.trireme.dev --type=merge -p {\"spec\":{\"versionPriority\":7}}")?
         .ok()?;
-    poll::until("why names the recorder", LONG, || {
-        let answer = trireme(cluster, "why apiservice/v1.history.trireme.dev -o json")?.json()?;
-        ensure!(answer["component"] == "recorder", "{answer}");
+    poll::until("why names the recorder", LONG_TIMEOUT, || {
+        let diagnosis = trireme(cluster, "why apiservice/v1.history.trireme.dev -o json")?.json()?;
+        ensure!(diagnosis["component"] == "recorder", "{diagnosis}");
         Ok(())
     })?;
     assert!(cluster.kubectl("api-resources --api-group=history.trireme.dev")?.ok()?.contains("histories"));
@@ -207,14 +210,14 @@ fn the_cluster_works_without_the_recorder(cluster: &Cluster) -> anyhow::Result<(
     }
 
     cluster.start_only("recorder")?;
-    let changes = recorded(cluster, "configmap/note -n brief", 2)?;
+    let changes = wait_for_changes(cluster, "configmap/note -n brief", 2)?;
     assert_eq!(changes[1]["user"], "system:serviceaccount:kube-system:namespace-controller");
     Ok(())
 }
 
 /// Waits until an object has `count` recorded changes, and returns them.
-fn recorded(cluster: &Cluster, arguments: &str, count: usize) -> anyhow::Result<Vec<Value>> {
-    poll::until("the changes are recorded", LONG, || {
+fn wait_for_changes(cluster: &Cluster, arguments: &str, count: usize) -> anyhow::Result<Vec<Value>> {
+    poll::until("the changes are recorded", LONG_TIMEOUT, || {
         let changes = changes(cluster, arguments)?;
         ensure!(changes.len() == count, "{changes:?}");
         Ok(changes)
@@ -229,9 +232,9 @@ fn audit(cluster: &Cluster, arguments: &str) -> anyhow::Result<Vec<Value>> {
     Ok(list(&trireme(cluster, &format!("audit {arguments} -o json"))?.json()?["records"]).cloned().collect())
 }
 
-fn trireme(cluster: &Cluster, line: &str) -> anyhow::Result<Output> {
-    let mut command = Command::new(program()?);
-    command.args(line.split_whitespace()).env("KUBECONFIG", cluster.kubeconfig());
+fn trireme(cluster: &Cluster, args: &str) -> anyhow::Result<Output> {
+    let mut command = Command::new(trireme_binary()?);
+    command.args(args.split_whitespace()).env("KUBECONFIG", cluster.kubeconfig());
     kubectl::run(command, "")
 }
 

@@ -5,9 +5,9 @@ use std::{fs, net::UdpSocket, path::Path, process::Command};
 use anyhow::ensure;
 use nix::sched::{CloneFlags, unshare};
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Collector, Options, netns::Namespace, poll, program};
+use trireme_testkit::{Cluster, Collector, Options, netns::Namespace, poll, trireme_binary};
 
-use crate::support::{LONG, WEB, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
 
 /// Moves this thread, and everything it starts, onto a host with no other instance and no route out.
 pub(crate) fn isolate() -> anyhow::Result<()> {
@@ -26,7 +26,7 @@ pub(crate) fn sh(script: &str) -> anyhow::Result<String> {
 
 /// The exit code and report of `trireme status`.
 pub(crate) fn status(state: &Path) -> anyhow::Result<(i32, Value)> {
-    let output = Command::new(program()?).args(["status", "-o", "json", "--state-dir"]).arg(state).output()?;
+    let output = Command::new(trireme_binary()?).args(["status", "-o", "json", "--state-dir"]).arg(state).output()?;
     Ok((output.status.code().unwrap(), serde_json::from_slice(&output.stdout)?))
 }
 
@@ -57,10 +57,10 @@ fn pod(name: &str, node: &str, image: &str) -> String {
 }
 
 #[test]
-fn both_nodes_work_beside_docker_and_a_loopback_resolver() -> anyhow::Result<()> {
+fn both_nodes_work_with_docker_and_a_loopback_resolver() -> anyhow::Result<()> {
     isolate()?;
-    let (directory, outside) = (tempfile::tempdir()?, Namespace::new("out")?);
-    let (files, namespace) = (directory.path().display(), outside.name());
+    let (directory, external) = (tempfile::tempdir()?, Namespace::new("out")?);
+    let (files, namespace) = (directory.path().display(), external.name());
     sh(&format!(
         "echo nameserver 127.0.0.53 > {files}/resolv.conf; mount --bind {files}/resolv.conf /etc/resolv.conf
          ip link add uplink mtu 1380 up type veth peer name eth0 netns {namespace}
@@ -74,7 +74,7 @@ fn both_nodes_work_beside_docker_and_a_loopback_resolver() -> anyhow::Result<()>
     let (collector, cluster) = (Collector::start()?, Cluster::new(Options::default())?);
     assert_eq!(status(&cluster.state())?.1["status"], "NotFound");
 
-    let mut up = Command::new(program()?);
+    let mut up = Command::new(trireme_binary()?);
     up.args(["up", "--nodes=2", "--otlp", &collector.url(), "--state-dir"]).arg(cluster.state());
     // Logging out deletes the session's runtime directory.
     let output = up.current_dir(&directory).env("XDG_RUNTIME_DIR", "/nonexistent").env("NO_PROXY", "*").output()?;
@@ -93,12 +93,12 @@ fn both_nodes_work_beside_docker_and_a_loopback_resolver() -> anyhow::Result<()>
         let exec = |tool: &str| cluster.kubectl(&format!("exec echo-{node} -- /echo {tool}"))?.ok();
         assert_eq!(exec("resolve www.test")?, "192.0.2.2\n");
         assert_eq!(exec("cat /sys/class/net/eth0/mtu")?, "1380\n");
-        poll::until("containerd to resolve and reach the registry's host", LONG, || {
+        poll::until("containerd to resolve and reach the registry's host", LONG_TIMEOUT, || {
             let events = cluster.kubectl(&format!("events --for pod/pull-{node}"))?.ok()?;
             ensure!(events.contains("192.0.2.2:443: connect: connection refused"), "{events}");
             Ok(())
         })?;
-        poll::until("the kubelet's spans", LONG, || {
+        poll::until("the kubelet's spans", LONG_TIMEOUT, || {
             let mut spans = collector.spans().into_iter().filter(|span| span.service == "kubelet");
             ensure!(spans.any(|span| span.attributes.values().any(|value| value.contains(&format!("echo-{node}")))));
             Ok(())
@@ -143,7 +143,7 @@ kind: Till
 metadata: {name: first, namespace: shop}
 ";
     fs::write(directory.path().join("shop.yml"), manifests)?;
-    let mut up = Command::new(program()?);
+    let mut up = Command::new(trireme_binary()?);
     up.args(["up", "--nodes=0", "--state-dir"]).arg(cluster.state()).arg("--examples").arg(directory.path());
     let output = up.output()?;
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

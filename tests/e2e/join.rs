@@ -7,12 +7,12 @@ use nix::sys::signal::Signal;
 use trireme_testkit::{Cluster, Options, poll};
 
 use crate::{
-    machines::{self, HOST, MTU, Machine, Router, check_connectivity, serve_on},
-    support::LONG,
+    machines::{self, HOST_IP, MTU, Machine, Router, check_connectivity, deploy_echo_on},
+    support::LONG_TIMEOUT,
 };
 
 fn token(cluster: &Cluster, arguments: &str) -> anyhow::Result<String> {
-    machines::token(&cluster.kubeconfig(), &format!("create --address={HOST} {arguments}"))
+    machines::token(&cluster.kubeconfig(), &format!("create --address={HOST_IP} {arguments}"))
 }
 
 #[test]
@@ -21,11 +21,11 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     let cluster = Cluster::up(Options::new("--no-recorder --no-metrics-server"))?;
     let kubectl = |line: &str| cluster.kubectl(line);
     let mut machine = router.machine("east", 81)?;
-    let (printed, expiring) = (token(&cluster, "")?, token(&cluster, "--ttl=1s")?);
-    let secret = printed.split(' ').nth(4).and_then(|token| token.get(7..)).context("no token was printed")?;
+    let (join_command, expiring) = (token(&cluster, "")?, token(&cluster, "--ttl=1s")?);
+    let secret = join_command.split(' ').nth(4).and_then(|token| token.get(7..)).context("no token was printed")?;
 
-    let wrong_hash = format!("{}{}", &printed[..printed.len() - 64], "0".repeat(64));
-    poll::until("the token to expire", LONG, || {
+    let wrong_hash = format!("{}{}", &join_command[..join_command.len() - 64], "0".repeat(64));
+    poll::until("the token to expire", LONG_TIMEOUT, || {
         let tokens = machines::token(&cluster.kubeconfig(), "list")?;
         ensure!(tokens.contains("expired") && !tokens.contains(secret), "{tokens}");
         Ok(())
@@ -33,17 +33,17 @@ fn a_machine_joins_only_the_right_cluster_with_a_valid_token() -> anyhow::Result
     for (line, name, expected) in [
         (&wrong_hash, "east", "does not match --ca-hash"),
         (&expiring, "east", "is invalid or has expired"),
-        (&printed.replace(secret, &"0".repeat(16)), "east", "is invalid or has expired"),
-        (&printed, "node-1", "already has a node named node-1"),
-        (&printed, "under_score", "invalid node name"),
-        (&format!("{printed} --set=kubelet.max-pod=1"), "east", "--max-pod"),
+        (&join_command.replace(secret, &"0".repeat(16)), "east", "is invalid or has expired"),
+        (&join_command, "node-1", "already has a node named node-1"),
+        (&join_command, "under_score", "invalid node name"),
+        (&format!("{join_command} --set=kubelet.max-pod=1"), "east", "--max-pod"),
     ] {
         let error = machine.fail_to_join(line, name)?;
         ensure!(error.contains(expected) && !error.contains(secret), "{expected}: {error}");
     }
 
-    machine.join(&printed)?;
-    ["east", "node-1"].iter().try_for_each(|node| serve_on(&kubectl, node))?;
+    machine.join(&join_command)?;
+    ["east", "node-1"].iter().try_for_each(|node| deploy_echo_on(&kubectl, node))?;
     check_connectivity(&kubectl, &["east", "node-1"])?;
     let mtu = kubectl("exec on-east -- /echo cat /sys/class/net/eth0/mtu")?.ok()?;
     ensure!(mtu.trim() == (MTU - 50).to_string(), "{mtu}");
@@ -68,29 +68,31 @@ fn check_provisioner_is_confined(cluster: &Cluster) -> anyhow::Result<()> {
         );
         cluster.kubectl_with(&[verb, "--as=trireme:local-path", "-f", "-"], &volume)
     };
-    let own = "csi: {driver: local-path.trireme.io, volumeHandle: v}";
-    for source in ["hostPath: {path: /}", &own.replace('}', ", nodePublishSecretRef: {namespace: a, name: b}}")] {
+    let local_path_source = "csi: {driver: local-path.trireme.io, volumeHandle: v}";
+    for source in
+        ["hostPath: {path: /}", &local_path_source.replace('}', ", nodePublishSecretRef: {namespace: a, name: b}}")]
+    {
         let output = as_provisioner("create", source)?;
         ensure!(output.stderr.contains("may write only local-path volumes"), "{source}: {output:?}");
     }
-    as_provisioner("create", own)?.ok()?;
+    as_provisioner("create", local_path_source)?.ok()?;
     cluster.kubectl("delete persistentvolume v --as=trireme:local-path --wait=false")?.ok().map(drop)
 }
 
 #[test]
-fn joined_machines_work_through_rotations_of_their_certificates() -> anyhow::Result<()> {
+fn joined_machines_survive_certificate_rotation() -> anyhow::Result<()> {
     const LIFETIME: Duration = Duration::from_secs(60);
     let router = Router::new()?;
     let signing = format!("--set controllers.cluster-signing-duration={}s", LIFETIME.as_secs());
     let cluster = Cluster::up(Options::new(&format!("--nodes 2 --no-recorder {signing}")))?;
     let kubectl = |line: &str| cluster.kubectl(line);
     let mut machines = [router.machine("east", 81)?, router.machine("west", 82)?];
-    let printed = token(&cluster, "")?;
-    machines.iter_mut().try_for_each(|machine| machine.join(&printed))?;
+    let join_command = token(&cluster, "")?;
+    machines.iter_mut().try_for_each(|machine| machine.join(&join_command))?;
     let nodes = ["east", "west", "node-1", "node-2"];
-    nodes.iter().try_for_each(|node| serve_on(&kubectl, node))?;
+    nodes.iter().try_for_each(|node| deploy_echo_on(&kubectl, node))?;
     check_connectivity(&kubectl, &nodes)?;
-    machines::token(&cluster.kubeconfig(), &format!("delete {}", printed.split(' ').nth(4).unwrap_or_default()))?;
+    machines::token(&cluster.kubeconfig(), &format!("delete {}", join_command.split(' ').nth(4).unwrap_or_default()))?;
 
     let mut seen = BTreeSet::new();
     poll::until("three renewals of all ten certificates", LIFETIME * 4, || {
@@ -103,9 +105,9 @@ fn joined_machines_work_through_rotations_of_their_certificates() -> anyhow::Res
     // New Services, so that the proxies must have followed the API server with renewed certificates.
     kubectl("delete pods,services --selector=run")?.ok()?;
     kubectl("delete services on-east on-west on-node-1 on-node-2 --ignore-not-found")?.ok()?;
-    nodes.iter().try_for_each(|node| serve_on(&kubectl, node))?;
+    nodes.iter().try_for_each(|node| deploy_echo_on(&kubectl, node))?;
     check_connectivity(&kubectl, &nodes)?;
-    poll::until("the metrics of a joined node", LONG, || kubectl("top node east")?.ok())?;
+    poll::until("the metrics of a joined node", LONG_TIMEOUT, || kubectl("top node east")?.ok())?;
     for machine in &machines {
         let log = machine.log();
         ensure!(!log.contains("restarting it") && !log.contains("Unauthorized"), "{}", machine.name);
@@ -114,7 +116,7 @@ fn joined_machines_work_through_rotations_of_their_certificates() -> anyhow::Res
     // After a crash the node needs no token.
     machines[0].stop(Signal::SIGKILL)?;
     machines[0].start("trireme agent")?;
-    poll::until("the container to restart", LONG * 2, || {
+    poll::until("the container to restart", LONG_TIMEOUT * 2, || {
         kubectl("wait pod/on-east --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=5s")?.ok()
     })?;
     check_connectivity(&kubectl, &["east", "west"])

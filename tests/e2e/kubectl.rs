@@ -1,8 +1,8 @@
-//! kubectl prints the same against Trireme as against Kubernetes.
+//! kubectl's output against Trireme must match its output against Kubernetes.
 //!
-//! `sessions/*.session` were recorded once from kubectl 1.37 against Kubernetes 1.37.2 with the same images. Values that
-//! differ between runs (addresses, ages, generated names, digests) are replaced by placeholders on both sides. A session
-//! runs in order, in its own namespace:
+//! `sessions/*.session` were recorded once from kubectl 1.37 against Kubernetes 1.37.2 with the same images. Values
+//! that differ between runs (addresses, ages, generated names, digests) are replaced by placeholders on both sides. A
+//! session runs in order, in its own namespace:
 //!
 //! ```text
 //! $ kubectl get pods            a command, what it printed (`! ` before standard error), `[exit 1]` unless 0
@@ -18,14 +18,14 @@ use anyhow::{Context as _, bail};
 use regex::Regex;
 use trireme_testkit::{Cluster, Options, installed, poll};
 
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 /// The recorded cluster had no cloud provider, which labels Nodes and Pods with their zone, and no history API.
 const COMPONENTS: &str =
     "--only store,nats,apiserver,controllers,scheduler,kubelet,proxy,network,dns,local-path,metrics-server";
 
 #[test]
-fn sessions_read_as_on_kubernetes() -> anyhow::Result<()> {
+fn recorded_sessions_match_kubernetes() -> anyhow::Result<()> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("e2e/sessions");
     let mut files: Vec<_> = std::fs::read_dir(&directory)?.filter_map(|e| e.ok().map(|e| e.path())).collect();
     files.retain(|f| f.extension().is_some_and(|e| e == "session"));
@@ -42,10 +42,10 @@ fn sessions_read_as_on_kubernetes() -> anyhow::Result<()> {
     let mut differences = String::new();
     for file in files {
         let session = std::fs::read_to_string(&file)?;
-        let got = run(&cluster.kubeconfig(), &directory, &session, Mode::Replay)?;
-        for (wanted, got) in blocks(&session).zip(blocks(&got)) {
-            if wanted != got {
-                writeln!(differences, "{}\n--- Kubernetes\n{wanted}+++ here\n{got}", file.display())?;
+        let actual = run(&cluster.kubeconfig(), &directory, &session, Mode::Replay)?;
+        for (expected, actual) in blocks(&session).zip(blocks(&actual)) {
+            if expected != actual {
+                writeln!(differences, "{}\n--- Kubernetes\n{expected}+++ Trireme\n{actual}", file.display())?;
             }
         }
     }
@@ -80,7 +80,7 @@ fn blocks(session: &str) -> impl Iterator<Item = String> {
 /// Runs a session and returns it with the current output.
 fn run(kubeconfig: &Path, directory: &Path, session: &str, mode: Mode) -> anyhow::Result<String> {
     let mut out: String = session.lines().take_while(|l| l.starts_with('#')).fold(String::new(), |s, l| s + l + "\n");
-    let normal = Normal::new()?;
+    let normalizer = Normalizer::new()?;
     for block in blocks(session) {
         let mut lines = block.lines();
         let mut line = lines.next().context("an empty block")?;
@@ -90,28 +90,28 @@ fn run(kubeconfig: &Path, directory: &Path, session: &str, mode: Mode) -> anyhow
             writeln!(out, "{line}")?;
             line = lines.next().context("no command after <")?;
         }
-        let (until, command) = (line.starts_with("~ "), line.get(2..).unwrap_or_default());
-        let wanted: String = lines.fold(String::new(), |s, l| s + l + "\n");
-        let once = || -> anyhow::Result<String> { Ok(normal.apply(&shell(kubeconfig, command, &input)?)) };
-        let printed = match (until, mode) {
-            (false, _) => once()?,
+        let (retries, command) = (line.starts_with("~ "), line.get(2..).unwrap_or_default());
+        let expected: String = lines.fold(String::new(), |s, l| s + l + "\n");
+        let run_once = || -> anyhow::Result<String> { Ok(normalizer.apply(&shell(kubeconfig, command, &input)?)) };
+        let output = match (retries, mode) {
+            (false, _) => run_once()?,
             (true, Mode::Replay) => {
                 let mut last = String::new();
-                let same = poll::until(command, LONG, || {
-                    last = once()?;
-                    if last == wanted { Ok(()) } else { bail!("{last}") }
+                let result = poll::until(command, LONG_TIMEOUT, || {
+                    last = run_once()?;
+                    if last == expected { Ok(()) } else { bail!("{last}") }
                 });
-                if same.is_ok() { wanted } else { last }
+                if result.is_ok() { expected } else { last }
             }
             // The output is stable once it is the same twice, two seconds apart.
-            (true, Mode::Record) => poll::until(command, LONG, || {
-                let first = once()?;
+            (true, Mode::Record) => poll::until(command, LONG_TIMEOUT, || {
+                let first = run_once()?;
                 std::thread::sleep(Duration::from_secs(2));
-                let second = once()?;
+                let second = run_once()?;
                 if first == second { Ok(second) } else { bail!("{second}") }
             })?,
         };
-        write!(out, "{line}\n{printed}")?;
+        write!(out, "{line}\n{output}")?;
     }
     Ok(out)
 }
@@ -142,9 +142,9 @@ fn shell(kubeconfig: &Path, command: &str, input: &str) -> anyhow::Result<String
 }
 
 /// Replaces values that differ between runs.
-struct Normal(Vec<(Regex, &'static str)>);
+struct Normalizer(Vec<(Regex, &'static str)>);
 
-impl Normal {
+impl Normalizer {
     fn new() -> anyhow::Result<Self> {
         let rules = [
             (r"\b[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}\b", "<uid>"),

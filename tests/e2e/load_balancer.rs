@@ -9,57 +9,59 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Options, poll, program};
+use trireme_testkit::{Cluster, Options, poll, trireme_binary};
 
-use crate::support::{LONG, WEB, condition, http_get, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, condition, http_get, items, ready_pods};
 
-/// A silent node is NotReady after 8 s, and an instance that has been missing for 1 s is removed.
+/// An unresponsive node is NotReady after 8 s, and an instance that has been missing for 1 s is removed.
 const FLAGS: &str = "--nodes 2 --no-recorder --no-metrics-server \
     --set controllers.node-monitor-grace-period=8s --set kubelet.node-lease-duration-seconds=8 \
     --set cloud-controller.instance-removal-delay=1s --set cloud-controller.node-monitor-period=200ms \
     --set cloud-controller.configure-cloud-routes=true --set cloud-controller.cluster-cidr=10.244.0.0/16";
 
-/// One cluster for all steps, because starting it takes longest.
+/// One cluster for all steps, because startup dominates the run time.
 #[test]
-fn load_balancers_carry_traffic_and_only_removed_nodes_are_deleted() -> anyhow::Result<()> {
+fn load_balancers_route_traffic_and_only_removed_nodes_are_deleted() -> anyhow::Result<()> {
     let cluster = &Cluster::up(Options::new(FLAGS))?;
     let instance: Value = serde_json::from_slice(&std::fs::read(cluster.state().join("instance.json"))?)?;
     let network = format!("10.{}.{}", instance["network"][1], instance["network"][2]);
     let host = format!("{network}.1");
-    let [node_1, node_2] = [initialized(cluster, "node-1")?, initialized(cluster, "node-2")?];
+    let [node_1, node_2] = [wait_for_node_init(cluster, "node-1")?, wait_for_node_init(cluster, "node-2")?];
 
     // TCP with the Local policy, to a Pod on node-2; UDP with the Cluster policy, to a socket of this test.
     cluster.apply(
         &WEB.replace("replicas: 2", "replicas: 1").replace("containers:", "nodeName: node-2\n      containers:"),
     )?;
     patch(cluster, "web", &json!({"spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local"}}))?;
-    let web = address(cluster, "web")?;
+    let web = wait_for_address(cluster, "web")?;
     let server = UdpSocket::bind((host.as_str(), 0))?;
     cluster.apply(&udp_service(&host, server.local_addr()?.port()))?;
-    let udp = address(cluster, "udp")?;
+    let udp = wait_for_address(cluster, "udp")?;
     assert_eq!([&web, &udp], [&format!("{network}.129"), &format!("{network}.130")]);
     ready_pods(cluster, "app=web", 1)?;
-    routed(&web, &[&node_2])?;
-    routed(&udp, &[&node_1, &node_2])?;
-    poll::until("a response", LONG, || http_get(&web, 80, "/"))?;
+    wait_for_route(&web, &[&node_2])?;
+    wait_for_route(&udp, &[&node_1, &node_2])?;
+    poll::until("a response", LONG_TIMEOUT, || http_get(&web, 80, "/"))?;
 
     // Without its proxy node-1 is unhealthy. Without its rules, it no longer intercepts this host's traffic.
     cluster.kill("proxy-1")?;
     if node_1 == host {
         run(Command::new("nft").args(["delete", "table", "ip", &format!("kube-proxy-{}", text(&instance["id"]))]))?;
     }
-    routed(&udp, &[&node_2])?;
-    let response = poll::until("a response through the route", LONG, || http_get(&web, 80, "/"))?;
+    wait_for_route(&udp, &[&node_2])?;
+    let response = poll::until("a response through the route", LONG_TIMEOUT, || http_get(&web, 80, "/"))?;
     assert!(response.contains(&format!("from: {host}:")), "the client's address is lost: {response}");
-    poll::until("a UDP round trip", LONG, || round_trip(&udp, &server))?;
+    poll::until("a UDP round trip", LONG_TIMEOUT, || round_trip(&udp, &server))?;
 
     patch(cluster, "web", &json!({"spec": {"loadBalancerSourceRanges": ["203.0.113.0/24"]}}))?;
-    poll::until("other sources to be blocked", LONG, || http_get(&web, 80, "/").err().context("it responds"))?;
+    poll::until("other sources to be blocked", LONG_TIMEOUT, || {
+        http_get(&web, 80, "/").err().context("the Service still responds")
+    })?;
     patch(cluster, "web", &json!({"spec": {"loadBalancerSourceRanges": [format!("{host}/32")]}}))?;
-    poll::until("this source to be allowed", LONG, || http_get(&web, 80, "/"))?;
+    poll::until("this source to be allowed", LONG_TIMEOUT, || http_get(&web, 80, "/"))?;
 
     an_exhausted_pool_is_explained_and_recovers(cluster, &network, &udp)?;
-    assert_eq!(address(cluster, "web")?, web, "a restart changed the address");
+    assert_eq!(wait_for_address(cluster, "web")?, web, "a restart changed the address");
     only_a_removed_node_is_deleted(cluster, &node_2)?;
 
     cluster.stop()?;
@@ -72,22 +74,22 @@ fn an_exhausted_pool_is_explained_and_recovers(cluster: &Cluster, network: &str,
     let pool = format!("{network}.128/30");
     trireme(cluster, &format!("up --no-examples {FLAGS} --set cloud-controller.load-balancer-pool={pool}"))?;
     cluster.kubectl("create service loadbalancer third --tcp=80")?.ok()?;
-    let answer = poll::until("why to name the pool", LONG, || {
-        let mut why = Command::new(program()?);
+    let diagnosis = poll::until("why to name the pool", LONG_TIMEOUT, || {
+        let mut why = Command::new(trireme_binary()?);
         why.args(["why", "service/third", "-o", "json", "--kubeconfig"]).arg(cluster.kubeconfig());
-        let answer = String::from_utf8(why.output()?.stdout)?;
-        ensure!(answer.contains(&format!("the address pool {pool} is exhausted")), "{answer}");
-        Ok(serde_json::from_str::<Value>(&answer)?)
+        let diagnosis = String::from_utf8(why.output()?.stdout)?;
+        ensure!(diagnosis.contains(&format!("the address pool {pool} is exhausted")), "{diagnosis}");
+        Ok(serde_json::from_str::<Value>(&diagnosis)?)
     })?;
-    assert_eq!(answer["component"], "cloud-controller", "{answer}");
+    assert_eq!(diagnosis["component"], "cloud-controller", "{diagnosis}");
 
     // kubectl waits for the finalizer.
     cluster.kubectl("delete service udp --timeout=60s")?.ok()?;
-    assert_eq!(address(cluster, "third")?, udp);
-    has_events(cluster, "third", &["EnsuringLoadBalancer", "SyncLoadBalancerFailed", "EnsuredLoadBalancer"])?;
-    has_events(cluster, "udp", &["DeletingLoadBalancer", "DeletedLoadBalancer"])?;
+    assert_eq!(wait_for_address(cluster, "third")?, udp);
+    wait_for_events(cluster, "third", &["EnsuringLoadBalancer", "SyncLoadBalancerFailed", "EnsuredLoadBalancer"])?;
+    wait_for_events(cluster, "udp", &["DeletingLoadBalancer", "DeletedLoadBalancer"])?;
     patch(cluster, "third", &json!({"spec": {"type": "ClusterIP"}}))?;
-    routed(udp, &[])
+    wait_for_route(udp, &[])
 }
 
 fn only_a_removed_node_is_deleted(cluster: &Cluster, node_2: &str) -> anyhow::Result<()> {
@@ -103,20 +105,20 @@ fn only_a_removed_node_is_deleted(cluster: &Cluster, node_2: &str) -> anyhow::Re
         ensure!(pod_routes()?.is_empty(), "node-2 still has a route");
         Ok(())
     };
-    poll::until("node-2 to be deleted", LONG, only_node_1)?;
-    has_events(cluster, "node-2", &["DeletingNode"])?;
+    poll::until("node-2 to be deleted", LONG_TIMEOUT, only_node_1)?;
+    wait_for_events(cluster, "node-2", &["DeletingNode"])?;
     // Longer than the removal delay, and ten checks of the instance.
     let observed = Instant::now();
     while observed.elapsed() < Duration::from_secs(2) {
         only_node_1()?;
     }
     cluster.start()?;
-    initialized(cluster, "node-2").map(drop)
+    wait_for_node_init(cluster, "node-2").map(drop)
 }
 
 /// Waits until the cloud-controller has initialized a Node and routed to it. Returns its address.
-fn initialized(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
-    poll::until(&format!("{name} to be initialized"), LONG, || {
+fn wait_for_node_init(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
+    poll::until(&format!("{name} to be initialized"), LONG_TIMEOUT, || {
         let node = cluster.kubectl(&format!("get node {name} -o json"))?.json()?;
         ensure!(node["spec"]["providerID"] == format!("trireme://local/{name}"), "{}", node["spec"]);
         ensure!(node["spec"]["taints"].is_null(), "{}", node["spec"]);
@@ -126,28 +128,29 @@ fn initialized(cluster: &Cluster, name: &str) -> anyhow::Result<String> {
     })
 }
 
-fn address(cluster: &Cluster, service: &str) -> anyhow::Result<String> {
-    poll::until(&format!("an address for {service}"), LONG, || {
+fn wait_for_address(cluster: &Cluster, service: &str) -> anyhow::Result<String> {
+    poll::until(&format!("an address for {service}"), LONG_TIMEOUT, || {
         let service = cluster.kubectl(&format!("get service {service} -o json"))?.json()?;
-        let address = service["status"]["loadBalancer"]["ingress"][0]["ip"].as_str().context("it is pending")?;
+        let address =
+            service["status"]["loadBalancer"]["ingress"][0]["ip"].as_str().context("the address is pending")?;
         ensure!(service["metadata"]["finalizers"] == json!(["service.kubernetes.io/load-balancer-cleanup"]));
         Ok(address.to_owned())
     })
 }
 
 /// Waits until the kernel routes the address to exactly these nodes.
-fn routed(address: &str, nodes: &[&str]) -> anyhow::Result<()> {
-    poll::until(&format!("a route from {address} to {nodes:?}"), LONG, || {
+fn wait_for_route(address: &str, nodes: &[&str]) -> anyhow::Result<()> {
+    poll::until(&format!("a route from {address} to {nodes:?}"), LONG_TIMEOUT, || {
         let route = run(Command::new("ip").args(["route", "show", address]))?;
-        let words: Vec<&str> = route.split_whitespace().collect();
-        let next_hops: BTreeSet<&str> = words.windows(2).filter(|pair| pair[0] == "via").map(|pair| pair[1]).collect();
+        let fields: Vec<&str> = route.split_whitespace().collect();
+        let next_hops: BTreeSet<&str> = fields.windows(2).filter(|pair| pair[0] == "via").map(|pair| pair[1]).collect();
         ensure!(next_hops == nodes.iter().copied().collect(), "{route}");
         Ok(())
     })
 }
 
-fn has_events(cluster: &Cluster, name: &str, reasons: &[&str]) -> anyhow::Result<()> {
-    poll::until(&format!("the Events of {name}"), LONG, || {
+fn wait_for_events(cluster: &Cluster, name: &str, reasons: &[&str]) -> anyhow::Result<()> {
+    poll::until(&format!("the Events of {name}"), LONG_TIMEOUT, || {
         let events = items(cluster, &format!("get events --field-selector involvedObject.name={name} -o json"))?;
         let found: BTreeSet<&str> = events.iter().map(|event| text(&event["reason"])).collect();
         ensure!(reasons.iter().all(|reason| found.contains(reason)), "{found:?}");
@@ -189,7 +192,7 @@ fn patch(cluster: &Cluster, service: &str, patch: &Value) -> anyhow::Result<()> 
 }
 
 fn trireme(cluster: &Cluster, arguments: &str) -> anyhow::Result<String> {
-    run(Command::new(program()?).args(arguments.split_whitespace()).arg("--state-dir").arg(cluster.state()))
+    run(Command::new(trireme_binary()?).args(arguments.split_whitespace()).arg("--state-dir").arg(cluster.state()))
 }
 
 fn run(command: &mut Command) -> anyhow::Result<String> {

@@ -1,4 +1,4 @@
-//! Other machines, as network namespaces in subnets of their own behind a router that knows nothing about Pods.
+//! Simulates other machines as network namespaces in separate subnets, behind a router that has no routes to Pods.
 
 use std::{
     fs::{self, File},
@@ -13,12 +13,12 @@ use nix::{
 };
 use serde_json::json;
 use tempfile::TempDir;
-use trireme_testkit::{Output, kubectl, netns::Namespace, poll, program};
+use trireme_testkit::{Output, kubectl, netns::Namespace, poll, trireme_binary};
 
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 /// The address of the test's own namespace on the router's network.
-pub(crate) const HOST: &str = "192.168.80.1";
+pub(crate) const HOST_IP: &str = "192.168.80.1";
 /// Lower than Ethernet's, as in many clouds.
 pub(crate) const MTU: u32 = 1400;
 
@@ -27,11 +27,11 @@ pub(crate) struct Router(Namespace);
 
 impl Router {
     pub(crate) fn new() -> anyhow::Result<Self> {
-        let router = Self(strict_namespace("router")?);
+        let router = Self(rp_filtered_namespace("router")?);
         router.0.run(|| fs::write("/proc/sys/net/ipv4/ip_forward", "1"))?;
         ip(&format!("link add lan0 mtu {MTU} type veth peer name port80 mtu {MTU} netns {}", router.0.name()))?;
         router.open_port(80)?;
-        for line in [&format!("address add {HOST}/24 dev lan0"), "link set lan0 up"] {
+        for line in [&format!("address add {HOST_IP}/24 dev lan0"), "link set lan0 up"] {
             ip(line)?;
         }
         ip("route add 192.168.80.0/20 via 192.168.80.254")?;
@@ -40,7 +40,7 @@ impl Router {
 
     /// Connects a machine at `192.168.SUBNET.1`. The subnet is from 81 to 95.
     pub(crate) fn machine(&self, name: &str, subnet: u8) -> anyhow::Result<Machine> {
-        let namespace = strict_namespace(name)?;
+        let namespace = rp_filtered_namespace(name)?;
         for line in [
             format!("link add eth0 mtu {MTU} type veth peer name port{subnet} mtu {MTU} netns {}", self.0.name()),
             format!("address add 192.168.{subnet}.1/24 dev eth0"),
@@ -66,8 +66,8 @@ impl Drop for Router {
     }
 }
 
-/// Drops packets that arrive on another interface than their response would leave by, as many distributions do.
-fn strict_namespace(name: &str) -> anyhow::Result<Namespace> {
+/// Creates a namespace with strict reverse-path filtering, the default of many distributions.
+fn rp_filtered_namespace(name: &str) -> anyhow::Result<Namespace> {
     let namespace = Namespace::new(name)?;
     namespace.run(|| fs::write("/proc/sys/net/ipv4/conf/all/rp_filter", "1"))?;
     Ok(namespace)
@@ -95,21 +95,21 @@ impl Machine {
     /// A `trireme` command line, to run on this machine.
     fn command(&self, line: &str) -> anyhow::Result<Command> {
         let mut command = Command::new("nsenter");
-        command.arg(format!("--net={}", self.namespace.path())).arg(program()?);
+        command.arg(format!("--net={}", self.namespace.path())).arg(trireme_binary()?);
         command.args(line.split_whitespace().skip(1)).arg("--state-dir").arg(self.state());
         Ok(command)
     }
 
     /// Runs a join command that is expected to fail, and returns its error.
-    pub(crate) fn fail_to_join(&self, printed: &str, name: &str) -> anyhow::Result<String> {
-        let output = kubectl::run(self.command(&format!("{printed} --foreground --node-name={name}"))?, "")?;
+    pub(crate) fn fail_to_join(&self, join_command: &str, name: &str) -> anyhow::Result<String> {
+        let output = kubectl::run(self.command(&format!("{join_command} --foreground --node-name={name}"))?, "")?;
         ensure!(output.code == 1, "{output:?}");
         Ok(output.stderr)
     }
 
     /// Runs the command that `token create` printed.
-    pub(crate) fn join(&mut self, printed: &str) -> anyhow::Result<()> {
-        self.start(&format!("{printed} --foreground --node-name={}", self.name))
+    pub(crate) fn join(&mut self, join_command: &str) -> anyhow::Result<()> {
+        self.start(&format!("{join_command} --foreground --node-name={}", self.name))
     }
 
     pub(crate) fn start(&mut self, line: &str) -> anyhow::Result<()> {
@@ -118,7 +118,7 @@ impl Machine {
         Ok(())
     }
 
-    /// Ends the agent, and returns whether it succeeded.
+    /// Stops the agent, and returns whether it exited successfully.
     pub(crate) fn stop(&mut self, signal: Signal) -> anyhow::Result<bool> {
         let Some(mut agent) = self.agent.take() else { return Ok(true) };
         kill(Pid::from_raw(agent.id().try_into()?), signal)?;
@@ -141,7 +141,7 @@ impl Drop for Machine {
 
 /// Runs `trireme token ARGUMENTS`.
 pub(crate) fn token(kubeconfig: &std::path::Path, arguments: &str) -> anyhow::Result<String> {
-    let mut command = Command::new(program()?);
+    let mut command = Command::new(trireme_binary()?);
     command.arg("token").args(arguments.split_whitespace()).env("KUBECONFIG", kubeconfig);
     Ok(kubectl::run(command, "")?.ok()?.trim().to_owned())
 }
@@ -150,9 +150,9 @@ pub(crate) fn token(kubeconfig: &std::path::Path, arguments: &str) -> anyhow::Re
 pub(crate) type Kubectl<'a> = &'a dyn Fn(&str) -> anyhow::Result<Output>;
 
 /// Starts a Pod and a Service, both named after the node, and waits until the Pod is ready.
-pub(crate) fn serve_on(kubectl: Kubectl<'_>, node: &str) -> anyhow::Result<()> {
+pub(crate) fn deploy_echo_on(kubectl: Kubectl<'_>, node: &str) -> anyhow::Result<()> {
     let ready = format!("wait node/{node} --for=condition=Ready --timeout=5s");
-    poll::until(&format!("{node} to be ready"), LONG * 2, || kubectl(&ready)?.ok())?;
+    poll::until(&format!("{node} to be ready"), LONG_TIMEOUT * 2, || kubectl(&ready)?.ok())?;
     let overrides = json!({"spec": {"nodeName": node, "terminationGracePeriodSeconds": 1}});
     kubectl(&format!("run on-{node} --image=trireme.local/echo:1 --port=8080 --expose --overrides={overrides}"))?
         .ok()?;
@@ -164,7 +164,7 @@ pub(crate) fn check_connectivity(kubectl: Kubectl<'_>, nodes: &[&str]) -> anyhow
     // The request and its echo both exceed the MTU.
     let padding = "x".repeat(3000);
     for (from, to) in nodes.iter().flat_map(|from| nodes.iter().map(move |to| (from, to))) {
-        poll::until(&format!("{from} to reach {to}"), LONG, || {
+        poll::until(&format!("{from} to reach {to}"), LONG_TIMEOUT, || {
             let response = kubectl(&format!("exec on-{from} -- /echo get on-{to}:8080/from-{from}/{padding}"))?.ok()?;
             ensure!(response.contains(&padding), "{response}");
             let log = kubectl(&format!("logs on-{to} --tail=5"))?.ok()?;

@@ -2,7 +2,7 @@
 //!
 //! Every test starts what it needs in a temporary state directory. The tests need root and the tools that `cargo xtask
 //! setup` installs. `cargo xtask e2e` runs them.
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test that cannot go on ends")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests fail by panicking")]
 
 mod application;
 mod apply;
@@ -15,6 +15,7 @@ mod containers;
 mod csi;
 mod custom_resources;
 mod dns;
+mod docs;
 mod drop_in;
 mod faults;
 mod helm_chart;
@@ -22,14 +23,13 @@ mod history;
 mod host;
 mod join;
 mod kubectl;
-mod life;
 mod load_balancer;
 mod machines;
 mod metrics;
 mod network_policy;
+mod node_failures;
 mod node_pressure;
 mod overload;
-mod pages;
 mod pod_features;
 mod pod_lifecycle;
 mod quotas;

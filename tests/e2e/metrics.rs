@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, kubectl, poll};
 
-use crate::support::{LONG, WEB, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, items, ready_pods};
 
 #[test]
 fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
@@ -16,9 +16,9 @@ fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
     let pods = ready_pods(&cluster, "app=web", 2)?;
     let name = pods[0]["metadata"]["name"].as_str().context("name")?;
 
-    top(&cluster, "nodes", r"^(node-[12] +\d+m +\d+% +[1-9]\d*Mi +\d+% *\n){2}$")?;
-    top(&cluster, "pods -l app=web", r"^(web-\S+ +\d+m +\d+Mi *\n){2}$")?;
-    top(&cluster, &format!("pod {name} --containers"), &format!(r"^{name} +\w+ +\d+m +\d+Mi *\n$"))?;
+    wait_for_top(&cluster, "nodes", r"^(node-[12] +\d+m +\d+% +[1-9]\d*Mi +\d+% *\n){2}$")?;
+    wait_for_top(&cluster, "pods -l app=web", r"^(web-\S+ +\d+m +\d+Mi *\n){2}$")?;
+    wait_for_top(&cluster, &format!("pod {name} --containers"), &format!(r"^{name} +\w+ +\d+m +\d+Mi *\n$"))?;
     assert!(items(&cluster, "get pods.v1beta1.metrics.k8s.io -l app=other -o json")?.is_empty());
     let table = cluster.kubectl("get nodemetrics")?.ok()?;
     assert_eq!(table.split_whitespace().take(4).collect::<Vec<_>>(), ["NAME", "CPU", "MEMORY", "WINDOW"]);
@@ -26,26 +26,26 @@ fn usage_is_served_to_authorized_users() -> anyhow::Result<()> {
     let denied = cluster.kubectl("get podmetrics --as alice")?;
     assert!(denied.stderr.contains("(Forbidden)"), "{denied:?}");
     cluster.kubectl("create rolebinding alice --clusterrole view --user alice")?.ok()?;
-    top(&cluster, "pods --as alice", r"^(web-.*\n){2}$")?;
+    wait_for_top(&cluster, "pods --as alice", r"^(web-.*\n){2}$")?;
     assert!(cluster.kubectl("get podmetrics --all-namespaces --as alice")?.stderr.contains("(Forbidden)"));
-    only_the_front_proxy_may_connect(&cluster)?;
+    check_only_front_proxy_connects(&cluster)?;
 
     cluster.kill("kubelet-2")?;
-    top(&cluster, "nodes", r"^node-1 +\d+m.*\nnode-2 +<unknown>.*\n$")
+    wait_for_top(&cluster, "nodes", r"^node-1 +\d+m.*\nnode-2 +<unknown>.*\n$")
 }
 
 /// Waits until the rows of `kubectl top` match.
-fn top(cluster: &Cluster, arguments: &str, pattern: &str) -> anyhow::Result<()> {
+fn wait_for_top(cluster: &Cluster, arguments: &str, pattern: &str) -> anyhow::Result<()> {
     let pattern = regex::Regex::new(pattern)?;
-    poll::until(&format!("kubectl top {arguments}"), LONG, || {
+    poll::until(&format!("kubectl top {arguments}"), LONG_TIMEOUT, || {
         let rows = cluster.kubectl(&format!("top {arguments} --no-headers"))?.ok()?;
         ensure!(pattern.is_match(&rows), "{rows}");
         Ok(())
     })
 }
 
-/// A certificate of the cluster's CA, even one of `system:masters`, is not a front proxy's.
-fn only_the_front_proxy_may_connect(cluster: &Cluster) -> anyhow::Result<()> {
+/// A certificate signed by the cluster CA, even for `system:masters`, is not accepted as a front proxy's.
+fn check_only_front_proxy_connects(cluster: &Cluster) -> anyhow::Result<()> {
     let slice = cluster.kubectl("get endpointslice trireme-metrics-server -n kube-system -o json")?.json()?;
     let address = slice["endpoints"][0]["addresses"][0].as_str().context("address")?;
     let certificate = cluster.state().join("pki/apiserver-kubelet-client");
@@ -63,11 +63,11 @@ fn only_the_front_proxy_may_connect(cluster: &Cluster) -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_server_yields_to_another_and_leaves_no_api_service_when_switched_off() -> anyhow::Result<()> {
+fn the_server_yields_to_another_and_unregisters_when_disabled() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,apiserver,containerd,metrics-server"))?;
     assert_eq!(backends(&cluster)?, ["trireme-metrics-server"; 2]);
     cluster.kill("metrics-server")?;
-    let mut up = Command::new(trireme_testkit::program()?);
+    let mut up = Command::new(trireme_testkit::trireme_binary()?);
     up.args(["up", "--only=store,apiserver", "--no-metrics-server", "--state-dir"]).arg(cluster.state());
     kubectl::run(up, "")?.ok()?;
     assert!(backends(&cluster)?.is_empty());
@@ -76,7 +76,7 @@ fn the_server_yields_to_another_and_leaves_no_api_service_when_switched_off() ->
     cluster.start()?;
     let take_over = r#"{"spec":{"service":{"name":"metrics-server"}}}"#;
     cluster.kubectl(&format!("patch apiservice v1beta1.metrics.k8s.io --type merge -p {take_over}"))?.ok()?;
-    poll::until("the built-in server withdraws", LONG, || {
+    poll::until("the built-in server withdraws", LONG_TIMEOUT, || {
         let backends = backends(&cluster)?;
         ensure!(backends == ["metrics-server"], "{backends:?}");
         Ok(())

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Collector, Options, poll, program};
+use trireme_testkit::{Cluster, Collector, Options, poll, trireme_binary};
 
-use crate::support::{Ending, LONG, ready_pods};
+use crate::support::{KillOnDrop, LONG_TIMEOUT, ready_pods};
 
 /// Lets only Pods with the label `access=web` connect to `app=web`, and those only to the DNS.
 const POLICY: &str = include_str!("../../examples/network-policy/web.yaml");
@@ -23,7 +23,7 @@ fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     ensure!(log.contains("iptables"), "{log}");
 
     cluster.apply(POLICY)?;
-    poll::until("the policy's trace reaches both agents", LONG, || is_traced(&collector))?;
+    poll::until("the policy's trace reaches both agents", LONG_TIMEOUT, || check_traced(&collector))?;
     for (name, node) in [("web", "node-1"), ("near", "node-1"), ("far", "node-2")] {
         cluster.apply(&pod(name, node).to_string())?;
     }
@@ -31,24 +31,26 @@ fn a_policy_is_enforced_traced_and_explained() -> anyhow::Result<()> {
     // The readiness probes pass although the policy admits no client.
     ready_pods(&cluster, "app", 3)?;
 
-    let answer = poll::until("why blames the policy", LONG, || why(&cluster, "BlockedByNetworkPolicy"))?;
-    ensure!(answer.contains("NetworkPolicy default/web"), "{answer}");
-    poll::until("the isolated Pod resolves names", LONG, || cluster.kubectl("exec web -- /echo resolve web")?.ok())?;
-    ensure!(!reaches(&cluster, "far", SERVICE, BLOCKED_AFTER)?, "the policy does not apply across nodes");
+    let diagnosis = poll::until("why blames the policy", LONG_TIMEOUT, || why(&cluster, "BlockedByNetworkPolicy"))?;
+    ensure!(diagnosis.contains("NetworkPolicy default/web"), "{diagnosis}");
+    poll::until("the isolated Pod resolves names", LONG_TIMEOUT, || {
+        cluster.kubectl("exec web -- /echo resolve web")?.ok()
+    })?;
+    ensure!(!can_reach(&cluster, "far", SERVICE, BLOCKED_AFTER)?, "the policy does not apply across nodes");
 
     cluster.kubectl("label pod far access=web")?.ok()?;
     wait_until_reached(&cluster, "far", SERVICE)?;
-    ensure!(!reaches(&cluster, "near", SERVICE, BLOCKED_AFTER)?, "the policy does not apply within a node");
-    let answer = poll::until("why finds no fault", LONG, || why(&cluster, "Healthy"))?;
-    ensure!(answer.contains("those from near are blocked by NetworkPolicy default/web"), "{answer}");
+    ensure!(!can_reach(&cluster, "near", SERVICE, BLOCKED_AFTER)?, "the policy does not apply within a node");
+    let diagnosis = poll::until("why finds no fault", LONG_TIMEOUT, || why(&cluster, "Healthy"))?;
+    ensure!(diagnosis.contains("those from near are blocked by NetworkPolicy default/web"), "{diagnosis}");
 
     cluster.kubectl("delete networkpolicy web")?.ok()?;
     wait_until_reached(&cluster, "near", SERVICE)?;
-    check_node_port_back_to_the_clients_node(&cluster)
+    check_node_port_hairpin(&cluster)
 }
 
 /// Node 1 must send such a connection back through the bridge port that it arrived on.
-fn check_node_port_back_to_the_clients_node(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_node_port_hairpin(cluster: &Cluster) -> anyhow::Result<()> {
     let service = cluster.kubectl("expose pod far --type=NodePort --port=8080 -o json")?.json()?;
     let near = cluster.kubectl("get pod near -o json")?.json()?;
     let node = near["status"]["hostIP"].as_str().context("hostIP")?;
@@ -68,7 +70,7 @@ fn pod(name: &str, node: &str) -> Value {
     })
 }
 
-fn is_traced(collector: &Collector) -> anyhow::Result<()> {
+fn check_traced(collector: &Collector) -> anyhow::Result<()> {
     let spans = collector.spans();
     let create = spans.iter().find(|span| span.name.starts_with("POST") && span.name.ends_with("/networkpolicies"));
     let trace = collector.trace(&create.context("the API server's span is missing")?.trace);
@@ -78,9 +80,9 @@ fn is_traced(collector: &Collector) -> anyhow::Result<()> {
 }
 
 /// Whether a request from a Pod to `url` succeeds within `timeout`.
-fn reaches(cluster: &Cluster, client: &str, url: &str, timeout: Duration) -> anyhow::Result<bool> {
+fn can_reach(cluster: &Cluster, client: &str, url: &str, timeout: Duration) -> anyhow::Result<bool> {
     let mut exec = cluster.kubectl_command(&["exec", client, "--", "/echo", "get", url]);
-    let mut exec = Ending(exec.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
+    let mut exec = KillOnDrop(exec.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?);
     let deadline = Instant::now() + timeout;
     while Instant::now() < deadline {
         if let Some(status) = exec.0.try_wait()? {
@@ -92,17 +94,17 @@ fn reaches(cluster: &Cluster, client: &str, url: &str, timeout: Duration) -> any
 }
 
 fn wait_until_reached(cluster: &Cluster, client: &str, url: &str) -> anyhow::Result<()> {
-    poll::until(&format!("{client} reaches {url}"), LONG, || {
-        ensure!(reaches(cluster, client, url, LONG / 4)?, "no response");
+    poll::until(&format!("{client} reaches {url}"), LONG_TIMEOUT, || {
+        ensure!(can_reach(cluster, client, url, LONG_TIMEOUT / 4)?, "no response");
         Ok(())
     })
 }
 
-/// The answer of `trireme why service/web`, if it has this reason.
+/// The output of `trireme why service/web`, if it has this reason.
 fn why(cluster: &Cluster, reason: &str) -> anyhow::Result<String> {
-    let mut why = Command::new(program()?);
+    let mut why = Command::new(trireme_binary()?);
     let output = why.env("KUBECONFIG", cluster.kubeconfig()).args(["why", "service/web", "-o", "json"]).output()?;
-    let answer: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
-    ensure!(answer["reason"] == reason, "{answer}");
-    Ok(answer.to_string())
+    let diagnosis: Value = serde_json::from_slice(&output.stdout).with_context(|| format!("{output:?}"))?;
+    ensure!(diagnosis["reason"] == reason, "{diagnosis}");
+    Ok(diagnosis.to_string())
 }

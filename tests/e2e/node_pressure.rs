@@ -1,12 +1,12 @@
-//! What a kubelet does when its node runs low on disk. The threshold is larger than any disk, so nothing is filled.
+//! Kubelet behavior when its node runs low on disk. The threshold is larger than any disk, so nothing is filled.
 
 use anyhow::ensure;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG, condition};
+use crate::support::{LONG_TIMEOUT, condition};
 
-const RELAXED: &str = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
-const ALWAYS_LOW: &str = "
+const BASE_CONFIG: &str = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
+const DISK_PRESSURE_CONFIG: &str = "
 evictionHard: {imagefs.available: 1Ei}
 imageMinimumGCAge: 1ms
 nodeStatusUpdateFrequency: 1s
@@ -25,7 +25,7 @@ fn wait(cluster: &Cluster, object: &str, state: &str) -> anyhow::Result<()> {
 #[test]
 fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods() -> anyhow::Result<()> {
     let config = tempfile::NamedTempFile::new()?;
-    std::fs::write(&config, RELAXED)?;
+    std::fs::write(&config, BASE_CONFIG)?;
     let cluster = Cluster::up(Options::new(&format!("--set kubelet.config={}", config.path().display())))?;
     let get = |object: &str| cluster.kubectl(&format!("get {object} -o json"))?.json();
     wait(&cluster, "serviceaccount/default", "create")?;
@@ -41,7 +41,7 @@ fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods()
     wait(&cluster, "pod/done", "jsonpath={.status.phase}=Succeeded")?;
 
     cluster.kill("kubelet-1")?;
-    std::fs::write(&config, format!("{RELAXED}{ALWAYS_LOW}"))?;
+    std::fs::write(&config, format!("{BASE_CONFIG}{DISK_PRESSURE_CONFIG}"))?;
     cluster.start()?;
     wait(&cluster, "node/node-1", "condition=DiskPressure")?;
     cluster.apply(&pod("late", "", ""))?;
@@ -65,16 +65,16 @@ fn disk_pressure_collects_garbage_then_evicts_by_priority_and_rejects_new_pods()
     );
 
     // Only the critical Pod keeps its logs, and its image until it is deleted. The sandbox image always stays.
-    poll::until("the logs of stopped Pods are removed", LONG, || {
-        let left = std::fs::read_dir(cluster.state().join("nodes/1/pod-logs"))?.count();
-        ensure!(left == 1, "{left} directories");
+    poll::until("the logs of stopped Pods are removed", LONG_TIMEOUT, || {
+        let remaining = std::fs::read_dir(cluster.state().join("nodes/1/pod-logs"))?.count();
+        ensure!(remaining == 1, "{remaining} directories");
         Ok(())
     })?;
     assert_eq!(get("pod/done")?["status"]["containerStatuses"][0]["state"]["terminated"]["reason"], "Completed");
     let images = || cluster.kubectl("get node/node-1 -o jsonpath={.status.images[*].names}")?.ok();
     assert!(images()?.contains("trireme.local/echo:1"));
     cluster.kubectl("delete pod critical")?.ok()?;
-    poll::until("the unused image is removed", LONG, || {
+    poll::until("the unused image is removed", LONG_TIMEOUT, || {
         let images = images()?;
         ensure!(!images.contains("trireme.local/echo:1") && images.contains("trireme.local/pause:1"), "{images}");
         Ok(())

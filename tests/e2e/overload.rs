@@ -10,13 +10,13 @@ use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, poll};
 
 const PODS: usize = 200;
-/// What a component logs when its lease is in danger.
+/// Log messages that show that a component's lease is at risk.
 const LEASE_WARNINGS: [&str; 4] = ["failed to renew", "lost shard lease", "lost the leader lease", "lease expired"];
 
 #[test]
 fn starting_200_pods_at_once_loses_no_lease_and_fails_no_request() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--nodes 2 --controllers 2"))?;
-    let started: Vec<_> = cluster.processes()?.into_iter().map(|name| (cluster.log(&name).len(), name)).collect();
+    let log_offsets: Vec<_> = cluster.processes()?.into_iter().map(|name| (cluster.log(&name).len(), name)).collect();
     let errors_before = server_errors(&cluster)?;
     let done = AtomicBool::new(false);
     let requests = thread::scope(|scope| {
@@ -35,7 +35,7 @@ fn starting_200_pods_at_once_loses_no_lease_and_fails_no_request() -> anyhow::Re
     })?;
     ensure!(requests > 0);
 
-    for (offset, process) in started {
+    for (offset, process) in log_offsets {
         let log = cluster.log(&process);
         let warning = log[offset..].lines().find(|line| LEASE_WARNINGS.iter().any(|text| line.contains(text)));
         ensure!(warning.is_none(), "{process}: {warning:?}");

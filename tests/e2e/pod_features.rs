@@ -4,7 +4,7 @@ use anyhow::ensure;
 use serde_json::Value;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG, condition, is_ready};
+use crate::support::{LONG_TIMEOUT, condition, is_ready};
 
 const PODS: &str = "
 kind: List
@@ -45,8 +45,8 @@ items:
 ";
 
 /// Waits until the Pod satisfies the predicate, and returns it.
-fn pod_when(cluster: &Cluster, name: &str, predicate: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
-    poll::until(name, LONG, || {
+fn wait_for_pod(cluster: &Cluster, name: &str, predicate: impl Fn(&Value) -> bool) -> anyhow::Result<Value> {
+    poll::until(name, LONG_TIMEOUT, || {
         let pod = cluster.kubectl(&format!("get pod {name} -o json"))?.json()?;
         ensure!(predicate(&pod), "{}", pod["status"]);
         Ok(pod)
@@ -55,7 +55,7 @@ fn pod_when(cluster: &Cluster, name: &str, predicate: impl Fn(&Value) -> bool) -
 
 /// The output of an echo tool in the Pod, or `None` if the node has rejected the feature with this message.
 fn output_or_rejection(cluster: &Cluster, pod: &str, tool: &str, rejection: &str) -> anyhow::Result<Option<String>> {
-    poll::until(pod, LONG, || {
+    poll::until(pod, LONG_TIMEOUT, || {
         let events = cluster.kubectl(&format!("get events --field-selector involvedObject.name={pod}"))?.ok()?;
         if events.contains(rejection) {
             return Ok(None);
@@ -67,15 +67,15 @@ fn output_or_rejection(cluster: &Cluster, pod: &str, tool: &str, rejection: &str
 #[test]
 fn optional_pod_features_work_or_are_rejected() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
-    poll::until("the default service account", LONG, || cluster.apply(PODS))?;
+    poll::until("the default service account", LONG_TIMEOUT, || cluster.apply(PODS))?;
 
-    let rejected = pod_when(&cluster, "wrong-node", |pod| pod["status"]["phase"] == "Failed")?;
+    let rejected = wait_for_pod(&cluster, "wrong-node", |pod| pod["status"]["phase"] == "Failed")?;
     assert_eq!(rejected["status"]["reason"], "NodeAffinity");
 
-    pod_when(&cluster, "restart-all", is_ready)?;
+    wait_for_pod(&cluster, "restart-all", is_ready)?;
     // The restart may kill this command before it returns.
     cluster.kubectl("exec restart-all -c a -- /echo get 127.0.0.1:8080/exit?code=42")?;
-    let restarted = pod_when(&cluster, "restart-all", |pod| {
+    let restarted = wait_for_pod(&cluster, "restart-all", |pod| {
         is_ready(pod) && pod["status"]["containerStatuses"][0]["restartCount"] == 1
     })?;
     assert_eq!(restarted["status"]["initContainerStatuses"][0]["restartCount"], 1);

@@ -1,4 +1,4 @@
-//! What a kubelet reports and enforces while a Pod runs and stops.
+//! Status reporting and enforcement by the kubelet while a Pod runs and stops.
 
 use trireme_testkit::{Cluster, Options};
 
@@ -49,7 +49,7 @@ const HALF_STARTED: &str = "
 ";
 
 /// It exits with 0 on SIGTERM.
-const PLAIN: &str = "
+const SIMPLE: &str = "
   containers: [{name: c, image: 'trireme.local/echo:1'}]
 ";
 
@@ -60,7 +60,7 @@ const STUCK_IN_HOOK: &str = "
 #[test]
 fn a_deadline_that_is_set_later_fails_the_pod() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
-    cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", PLAIN)))?;
+    cluster.apply(&(pod("stuck", STUCK_IN_HOOK) + &pod("plain", SIMPLE)))?;
     wait_ready(&cluster, "plain")?;
     // Its address is reported before the hook returns.
     cluster.kubectl("wait pod/stuck --for=jsonpath={.status.podIP} --timeout=60s")?.ok()?;
@@ -115,7 +115,7 @@ fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
     const STATUS: &str = ".status.containerStatuses[0]";
     const ERROR: &str = r#".status.conditions[?(@.type=="PodResizeInProgress")].reason"#;
     let cluster = Cluster::up(Options::new(""))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let resize = |resources: &str| {
         let patch = format!(r#"{{"spec":{{"containers":[{{"name":"c","resources":{resources}}}]}}}}"#);
         kubectl(&format!("patch pod app --subresource=resize --patch={patch}"))
@@ -145,24 +145,24 @@ fn a_resize_is_enforced_before_it_is_reported() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_deleted_mirror_pod_returns_with_its_status() -> anyhow::Result<()> {
+fn a_deleted_mirror_pod_is_recreated_with_its_status() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
     let manifests = cluster.state().join("nodes/1/manifests");
     std::fs::create_dir_all(&manifests)?;
-    std::fs::write(manifests.join("web.yaml"), pod("web", PLAIN))?;
-    let container = || {
+    std::fs::write(manifests.join("web.yaml"), pod("web", SIMPLE))?;
+    let container_id = || {
         cluster.kubectl("wait pod/web-node-1 --for=create --timeout=60s")?.ok()?;
         wait_ready(&cluster, "web-node-1")?;
         cluster.kubectl("get pod web-node-1 -o jsonpath={.status.containerStatuses[0].containerID}")?.ok()
     };
-    let before = container()?;
+    let before = container_id()?;
     cluster.kubectl("delete pod web-node-1 --timeout=60s")?.ok()?;
-    assert_eq!(container()?, before);
+    assert_eq!(container_id()?, before);
     Ok(())
 }
 
 /// An empty directory already takes more than this limit on most filesystems; the file makes sure of it.
-const OVER_ITS_LIMIT: &str = "
+const OVER_SIZE_LIMIT: &str = "
   initContainers:
   - {name: fill, image: 'trireme.local/echo:1', args: [write, /d/file, text], volumeMounts: [{name: d, mountPath: /d}]}
   containers: [{name: c, image: 'trireme.local/echo:1'}]
@@ -172,7 +172,7 @@ const OVER_ITS_LIMIT: &str = "
 #[test]
 fn a_pod_that_exceeds_the_size_limit_of_an_empty_dir_is_evicted() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
-    cluster.apply(&pod("full", OVER_ITS_LIMIT))?;
+    cluster.apply(&pod("full", OVER_SIZE_LIMIT))?;
     wait(&cluster, "full", ".status.reason", "Evicted")?;
     let message = cluster.kubectl("get pod full -o jsonpath={.status.message}")?.ok()?;
     assert_eq!(message, "Usage of EmptyDir volume \"d\" exceeds the limit \"1\". ");

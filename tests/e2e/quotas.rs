@@ -5,8 +5,8 @@ use anyhow::bail;
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::custom_resources::{DEFINITION, OBJECT};
-use crate::support::{LONG, condition};
+use crate::custom_resources::{CRD, OBJECT};
+use crate::support::{LONG_TIMEOUT, condition};
 
 const CRON_TABS: &str = "count/crontabs.stable.example.com";
 const QUOTA: &str = "
@@ -27,25 +27,26 @@ spec:
 ";
 
 #[test]
-fn a_quota_counts_what_it_names_and_holds_whoever_makes_pods() -> anyhow::Result<()> {
+fn a_quota_tracks_usage_and_limits_controllers() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
-    cluster.apply(DEFINITION)?;
+    cluster.apply(CRD)?;
     cluster.kubectl("wait --for=condition=Established crd/crontabs.stable.example.com --timeout=30s")?.ok()?;
     cluster.apply(QUOTA)?;
-    uses(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))?;
+    wait_for_usage(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))?;
 
     cluster.apply(OBJECT)?;
-    uses(&cluster, json!({CRON_TABS: "1", "pods": "0", "requests.cpu": "0"}))?;
+    wait_for_usage(&cluster, json!({CRON_TABS: "1", "pods": "0", "requests.cpu": "0"}))?;
     let rejected = cluster.apply(&OBJECT.replace("name: mine", "name: other")).unwrap_err().to_string();
-    let why = format!("exceeded quota: small, requested: {CRON_TABS}=1, used: {CRON_TABS}=1, limited: {CRON_TABS}=1");
-    assert!(rejected.contains(&why), "{rejected}");
+    let message =
+        format!("exceeded quota: small, requested: {CRON_TABS}=1, used: {CRON_TABS}=1, limited: {CRON_TABS}=1");
+    assert!(rejected.contains(&message), "{rejected}");
     cluster.kubectl("delete ct mine")?.ok()?;
-    uses(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))?;
+    wait_for_usage(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))?;
 
     cluster.apply(WEB)?;
-    uses(&cluster, json!({CRON_TABS: "0", "pods": "2", "requests.cpu": "200m"}))?;
-    let fails = |expected: &str| {
-        poll::until("the status reported by the controller", LONG, || {
+    wait_for_usage(&cluster, json!({CRON_TABS: "0", "pods": "2", "requests.cpu": "200m"}))?;
+    let wait_for_replica_failure = |expected: &str| {
+        poll::until("the status reported by the controller", LONG_TIMEOUT, || {
             let web = cluster.kubectl("get rc web -o json")?.json()?;
             if web["status"]["replicas"] != 2 || condition(&web, "ReplicaFailure") != expected {
                 bail!("{}", web["status"]);
@@ -53,16 +54,16 @@ fn a_quota_counts_what_it_names_and_holds_whoever_makes_pods() -> anyhow::Result
             Ok(())
         })
     };
-    fails("True")?;
+    wait_for_replica_failure("True")?;
     cluster.kubectl("scale rc web --replicas=2")?.ok()?;
-    fails("")?;
+    wait_for_replica_failure("")?;
     cluster.kubectl("delete rc web")?.ok()?;
-    uses(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))
+    wait_for_usage(&cluster, json!({CRON_TABS: "0", "pods": "0", "requests.cpu": "0"}))
 }
 
 /// Waits until the quota reports this usage.
-fn uses(cluster: &Cluster, expected: Value) -> anyhow::Result<()> {
-    poll::until(&format!("used: {expected}"), LONG, || {
+fn wait_for_usage(cluster: &Cluster, expected: Value) -> anyhow::Result<()> {
+    poll::until(&format!("used: {expected}"), LONG_TIMEOUT, || {
         let quota = cluster.kubectl("get quota small -o json")?.json()?;
         if quota["status"]["used"] != expected {
             bail!("{}", quota["status"]);

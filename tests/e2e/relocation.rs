@@ -7,18 +7,19 @@ use trireme_testkit::{Cluster, Options, poll};
 
 use crate::{
     host::{isolate, sh, status},
-    support::{LONG, WEB, ready_pods},
+    support::{LONG_TIMEOUT, WEB, ready_pods},
 };
 
 fn copy(from: &Cluster, to: &Cluster) -> anyhow::Result<()> {
     let (from, to) = (from.state(), to.state());
     // A running cluster may delete a temporary file in the middle of the copy.
-    poll::until("the copy", LONG, || sh(&format!("rm -rf {1}; cp -a {0} {1}", from.display(), to.display()))).map(drop)
+    poll::until("the copy", LONG_TIMEOUT, || sh(&format!("rm -rf {1}; cp -a {0} {1}", from.display(), to.display())))
+        .map(drop)
 }
 
 /// Pod status may be left over from before a restart, so this sends a request through DNS and the Service.
-fn serves(cluster: &Cluster) -> anyhow::Result<()> {
-    poll::until("a response", LONG, || {
+fn wait_until_serving(cluster: &Cluster) -> anyhow::Result<()> {
+    poll::until("a response", LONG_TIMEOUT, || {
         let response = cluster.kubectl("exec deployment/web -- /echo get web/")?.ok()?;
         ensure!(response.contains("pod: web-"), "{response}");
         Ok(())
@@ -45,11 +46,11 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     copy(&original, &copied)?;
     assert_eq!(status(&copied.state())?.1["status"], "Stopped");
     copied.start()?;
-    serves(&copied)?;
+    wait_until_serving(&copied)?;
     copied.kubectl("create configmap only-in-the-copy")?.ok()?;
     assert!(!original.kubectl("get configmaps")?.ok()?.contains("only-in-the-copy"));
     copied.stop()?;
-    serves(&original)?;
+    wait_until_serving(&original)?;
     assert_eq!((stable_status(&original)?, host_state()?), before);
     assert_eq!(ready_pods(&original, "app=web", 2)?, pods);
 
@@ -57,13 +58,13 @@ fn a_running_cluster_can_be_copied_and_moved() -> anyhow::Result<()> {
     assert_eq!(status(&moved.state())?.1["status"], "Degraded");
     moved.stop()?;
     // The kernel removes a deleted namespace's interfaces asynchronously.
-    poll::until("the host is clean", LONG, || {
-        let left = host_state()?;
-        ensure!(left == "lo\n", "{left}");
+    poll::until("the host is clean", LONG_TIMEOUT, || {
+        let remaining = host_state()?;
+        ensure!(remaining == "lo\n", "{remaining}");
         Ok(())
     })?;
     moved.start()?;
-    serves(&moved)
+    wait_until_serving(&moved)
 }
 
 #[test]

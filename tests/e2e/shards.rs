@@ -2,7 +2,7 @@
 //! duration and resumed, while Deployments roll continuously against two API servers. One namespace is large
 //! enough to be split among the workers. The store's history is then verified.
 
-mod judge;
+mod invariants;
 mod record;
 mod workers;
 
@@ -25,64 +25,66 @@ use trireme_client::{Fence, context};
 use trireme_machinery::shard::PARTS;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG, client};
+use crate::support::{LONG_TIMEOUT, client};
 use workers::Workers;
 
 /// A worker that does not renew for this long loses its shard leases.
-const CLAIM: Duration = Duration::from_secs(10);
+const LEASE_DURATION: Duration = Duration::from_secs(10);
 /// How long faults are injected.
-const TROUBLE: Duration = Duration::from_secs(60);
+const FAULT_DURATION: Duration = Duration::from_secs(60);
 /// Each has one Deployment, whose Pods never run because there is no node.
 const NAMESPACES: usize = 12;
 /// The number of Deployments in one more namespace, whose shard is split.
-const SHARED: usize = 18;
+const SHARED_DEPLOYMENTS: usize = 18;
 
 #[test]
-fn workers_in_trouble_keep_the_laws() -> anyhow::Result<()> {
+fn invariants_hold_under_worker_faults() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(
         "--only store,nats,apiserver,controllers --nodes 0 --set controllers.shard-split-threshold=40",
     ))?;
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let record = runtime.block_on(record::Record::start(&cluster))?;
+    let recording = runtime.block_on(record::Recording::start(&cluster))?;
     let mut workers = Workers::new(&cluster)?;
     let client = runtime.block_on(client(&cluster))?;
-    runtime.block_on(deployments(&client))?;
+    runtime.block_on(create_deployments(&client))?;
     let (stop, patched) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let rolling = runtime.spawn(roll(client.clone(), stop.clone(), patched.clone()));
 
     workers.start()?;
-    let end = Instant::now() + TROUBLE;
+    let end = Instant::now() + FAULT_DURATION;
     // The fault sequence is the same in every run, as far as timing allows.
     for step in (0_usize..).take_while(|_| Instant::now() < end) {
         match step % 6 {
             0 | 1 | 3 => workers.start()?,
-            2 => workers.freeze()?,
-            4 => workers.end()?,
+            2 => workers.pause()?,
+            4 => workers.terminate()?,
             _ => workers.kill()?,
         }
-        workers.pass(Duration::from_secs(4))?;
+        workers.advance(Duration::from_secs(4))?;
     }
-    workers.thaw()?;
+    workers.resume_all()?;
     // Both API servers reject any write that the paused workers still had pending.
     for endpoint in workers.endpoints() {
         runtime.block_on(assert_fenced(&cluster, endpoint, workers.stale()))?;
     }
-    poll::until("the workers share the shards evenly", LONG, || workers.even())?;
-    poll::until("`trireme status` shows a share of the split shard for each", LONG, || have_parts(&cluster))?;
+    poll::until("the workers share the shards evenly", LONG_TIMEOUT, || workers.check_balanced())?;
+    poll::until("`trireme status` shows that each worker has a part of the split shard", LONG_TIMEOUT, || {
+        check_parts_assigned(&cluster)
+    })?;
     stop.store(true, Ordering::Relaxed);
     runtime.block_on(rolling)??;
     // Mutual exclusion is not enough: every key must also be reconciled.
-    poll::until("each Deployment gets where it was sent last", LONG, || runtime.block_on(arrived(&client)))?;
-    let history = runtime.block_on(record.end())?;
-    let summary = judge::verify(&history, &workers.uptimes(), CLAIM)?;
+    poll::until("every Deployment is rolled out", LONG_TIMEOUT, || runtime.block_on(check_rolled_out(&client)))?;
+    let history = runtime.block_on(recording.finish())?;
+    let summary = invariants::verify(&history, &workers.uptimes(), LEASE_DURATION)?;
     ensure!(summary.fenced > 500, "{summary:?}");
     ensure!(summary.in_parts > 100, "{summary:?}");
     ensure!(summary.moves > 100, "{summary:?}");
-    ensure!(patched.load(Ordering::Relaxed) > 50, "the Deployments hardly rolled");
+    ensure!(patched.load(Ordering::Relaxed) > 50, "too few rollouts");
     Ok(())
 }
 
-fn have_parts(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_parts_assigned(cluster: &Cluster) -> anyhow::Result<()> {
     let (_, status) = crate::host::status(&cluster.state())?;
     let workers = status["workers"].as_array().into_iter().flatten();
     let parts: Vec<u64> = workers.filter_map(|worker| worker["parts"].as_u64()).collect();
@@ -96,22 +98,22 @@ async fn assert_fenced(cluster: &Cluster, endpoint: &str, stale: &[Fence]) -> an
     let config = trireme_client::Config::from_kubeconfig(&kubeconfig, Some(endpoint.to_owned()))?;
     let leases = trireme_client::Client::new(config)?.namespaced::<Lease>("kube-system");
     let lease = serde_json::from_value(json!({"metadata": {"name": "stale"}}))?;
-    ensure!(!stale.is_empty(), "no worker that was stopped had a shard");
+    ensure!(!stale.is_empty(), "no paused worker held a shard");
     for fence in stale {
         let written =
             context::fenced(fence.clone(), leases.create(&trireme_client::PostParams::default(), &lease)).await;
-        ensure!(written.as_ref().is_err_and(trireme_client::Error::is_claim_lost), "{fence:?}: {written:?}");
+        ensure!(written.as_ref().is_err_and(trireme_client::Error::is_lease_lost), "{fence:?}: {written:?}");
     }
     Ok(())
 }
 
 /// The namespace and name of each Deployment.
 fn keys() -> Vec<(String, String)> {
-    let alone = (0..NAMESPACES).map(|n| (format!("rolling-{n}"), "web".to_owned()));
-    alone.chain((0..SHARED).map(|n| ("shared".to_owned(), format!("web{n}")))).collect()
+    let dedicated = (0..NAMESPACES).map(|n| (format!("rolling-{n}"), "web".to_owned()));
+    dedicated.chain((0..SHARED_DEPLOYMENTS).map(|n| ("shared".to_owned(), format!("web{n}")))).collect()
 }
 
-async fn deployments(client: &Client) -> anyhow::Result<()> {
+async fn create_deployments(client: &Client) -> anyhow::Result<()> {
     let namespaces: Api<Namespace> = Api::all(client.clone());
     for (namespace, name) in keys() {
         if namespaces.get_opt(&namespace).await?.is_none() {
@@ -121,9 +123,9 @@ async fn deployments(client: &Client) -> anyhow::Result<()> {
         let deployment = serde_json::from_value(json!({
             "metadata": {"name": name, "labels": {"test": "rolling"}},
             "spec": {
-                "replicas": judge::REPLICAS,
+                "replicas": invariants::REPLICAS,
                 "selector": {"matchLabels": {"app": name}},
-                "strategy": {"rollingUpdate": {"maxSurge": judge::SURGE, "maxUnavailable": "100%"}},
+                "strategy": {"rollingUpdate": {"maxSurge": invariants::SURGE, "maxUnavailable": "100%"}},
                 "template": {
                     "metadata": {"labels": {"app": name}},
                     "spec": {"automountServiceAccountToken": false, "containers": [{"name": "web", "image": "web"}]},
@@ -136,14 +138,14 @@ async fn deployments(client: &Client) -> anyhow::Result<()> {
 }
 
 /// Checks that every Deployment has all its Pods, from its newest template.
-async fn arrived(client: &Client) -> anyhow::Result<()> {
+async fn check_rolled_out(client: &Client) -> anyhow::Result<()> {
     let deployments =
         Api::<Deployment>::all(client.clone()).list(&ListParams::default().labels("test=rolling")).await?;
-    ensure!(deployments.items.len() == NAMESPACES + SHARED, "{} Deployments", deployments.items.len());
+    ensure!(deployments.items.len() == NAMESPACES + SHARED_DEPLOYMENTS, "{} Deployments", deployments.items.len());
     for deployment in deployments {
         let status = deployment.status.unwrap_or_default();
         let is_rolled_out = status.observed_generation == deployment.metadata.generation
-            && [status.replicas, status.updated_replicas] == [i32::try_from(judge::REPLICAS).ok(); 2];
+            && [status.replicas, status.updated_replicas] == [i32::try_from(invariants::REPLICAS).ok(); 2];
         ensure!(is_rolled_out, "{:?}: {status:?}", deployment.metadata.namespace);
     }
     Ok(())
@@ -159,7 +161,7 @@ async fn roll(client: Client, stop: Arc<AtomicBool>, patched: Arc<AtomicUsize>) 
         let template = json!({"metadata": {"annotations": {"round": n.to_string()}}});
         let patch = Patch::Merge(json!({"spec": {"template": template}}));
         if let Err(error) = deployments.patch(&name, &PatchParams::default(), &patch).await {
-            bail!("the Deployment can't be changed: {error}");
+            bail!("failed to patch the Deployment: {error}");
         }
         patched.fetch_add(1, Ordering::Relaxed);
         tokio::time::sleep(Duration::from_millis(250)).await;

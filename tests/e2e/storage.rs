@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{bail, ensure};
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{LONG, items, ready_pods};
+use crate::support::{LONG_TIMEOUT, items, ready_pods};
 
 /// The volume is of another class than the claim, since a bound volume would be protected too.
 const STORAGE: &str = "
@@ -52,7 +52,7 @@ spec: {accessModes: [ReadWriteOnce], storageClassName: immediate, resources: {re
 #[test]
 fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
-    poll::until("the service account of Pods", LONG, || cluster.apply(READER))?;
+    poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(READER))?;
     ready_pods(&cluster, "app=reader", 1)?;
     let volume = cluster.kubectl("get pvc data -o jsonpath={.spec.volumeName}")?.ok()?;
     let directory = cluster.state().join("nodes/1/local-path").join(&volume);
@@ -71,11 +71,11 @@ fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Resu
     assert!(classes.contains("local-path") && !classes.contains("(default)"), "the edit was undone: {classes}");
 
     cluster.kubectl("delete pod/reader pvc/data")?.ok()?;
-    is_gone(&cluster, &format!("pv/{volume}"))?;
+    wait_for_deletion(&cluster, &format!("pv/{volume}"))?;
     assert!(!directory.exists());
 
     cluster.apply(IMMEDIATE)?;
-    poll::until("the rejection", LONG, || {
+    poll::until("the rejection", LONG_TIMEOUT, || {
         let events = items(&cluster, "get events --field-selector reason=ProvisioningFailed -o json")?;
         ensure!(events.iter().any(|event| event["involvedObject"]["name"] == "unsupported"), "{events:?}");
         Ok(())
@@ -83,26 +83,26 @@ fn a_claim_without_a_class_has_a_directory_until_it_is_deleted() -> anyhow::Resu
 }
 
 #[test]
-fn claims_stay_while_a_pod_uses_them_and_go_then() -> anyhow::Result<()> {
+fn a_claim_in_use_is_protected_from_deletion() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
     cluster.apply(STORAGE)?;
-    poll::until("the service account of Pods", LONG, || cluster.apply(USER))?;
+    poll::until("the default ServiceAccount", LONG_TIMEOUT, || cluster.apply(USER))?;
     cluster.kubectl("delete pvc/data pv/disk volumeattributesclass/fast --wait=false")?.ok()?;
-    for what in ["pv/disk", "volumeattributesclass/fast"] {
-        is_gone(&cluster, what)?;
+    for object in ["pv/disk", "volumeattributesclass/fast"] {
+        wait_for_deletion(&cluster, object)?;
     }
     let claim = cluster.kubectl("get pvc data -o json")?.json()?;
     assert!(claim["metadata"]["deletionTimestamp"].is_string(), "{claim}");
     assert_eq!(claim["metadata"]["finalizers"][0], "kubernetes.io/pvc-protection", "{claim}");
     cluster.kubectl("delete pod user --force --grace-period=0")?.ok()?;
-    is_gone(&cluster, "pvc/data")
+    wait_for_deletion(&cluster, "pvc/data")
 }
 
-fn is_gone(cluster: &Cluster, what: &str) -> anyhow::Result<()> {
-    poll::until(&format!("{what} is gone"), LONG, || {
-        let left = cluster.kubectl(&format!("get {what} --ignore-not-found -o yaml"))?.ok()?;
-        if !left.trim().is_empty() {
-            bail!("{left}");
+fn wait_for_deletion(cluster: &Cluster, object: &str) -> anyhow::Result<()> {
+    poll::until(&format!("{object} is deleted"), LONG_TIMEOUT, || {
+        let remaining = cluster.kubectl(&format!("get {object} --ignore-not-found -o yaml"))?.ok()?;
+        if !remaining.trim().is_empty() {
+            bail!("{remaining}");
         }
         Ok(())
     })

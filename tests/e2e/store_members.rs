@@ -8,7 +8,7 @@ use trireme_tests::history::History;
 
 use crate::{
     containers,
-    support::{LONG, WEB, http_get, ready_pods},
+    support::{LONG_TIMEOUT, WEB, http_get, ready_pods},
 };
 
 #[test]
@@ -17,14 +17,16 @@ fn a_dead_leader_is_replaced_within_three_seconds_and_loses_nothing() -> anyhow:
     let history = History::start(&cluster.kubeconfig(), 4)?;
     for _ in 0..3 {
         let before = history.acknowledged();
-        poll::until("load", LONG, || if history.acknowledged() < before + 50 { bail!("not yet") } else { Ok(()) })?;
+        poll::until("load", LONG_TIMEOUT, || {
+            if history.acknowledged() < before + 50 { bail!("not yet") } else { Ok(()) }
+        })?;
         let leader = leader(&cluster, 3)?;
         cluster.kill(&format!("store-{leader}"))?;
         let acknowledged = history.acknowledged();
         // In-flight writes may be acknowledged immediately. Only a write that began after the kill counts.
         poll::until("writes resume", Duration::from_secs(3), || {
             if history.acknowledged() < acknowledged + 10 {
-                bail!("{} since", history.acknowledged() - acknowledged)
+                bail!("only {} new writes", history.acknowledged() - acknowledged)
             } else {
                 Ok(())
             }
@@ -35,7 +37,7 @@ fn a_dead_leader_is_replaced_within_three_seconds_and_loses_nothing() -> anyhow:
 }
 
 #[test]
-fn without_a_quorum_writes_are_refused_and_pods_run() -> anyhow::Result<()> {
+fn without_a_quorum_writes_fail_and_pods_keep_running() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--store-members 3"))?;
     cluster.apply(WEB)?;
     let pods = ready_pods(&cluster, "app=web", 2)?;
@@ -50,17 +52,19 @@ fn without_a_quorum_writes_are_refused_and_pods_run() -> anyhow::Result<()> {
     let list = read.json()?;
     assert_eq!(list["items"].as_array().map(Vec::len), Some(2));
     for pod in &pods {
-        assert!(containers::runs(&cluster, 1, &containers::id(pod)?)?);
+        assert!(containers::is_running(&cluster, 1, &containers::id(pod)?)?);
     }
     cluster.start()?;
     // The failed write may have been applied since then, because a timeout leaves the outcome unknown.
     let manifest = manifest.replace("late", "later");
-    poll::until("writes again", LONG, || cluster.kubectl_with(&["create", "--raw", path, "-f", "-"], &manifest)?.ok())
-        .map(|_| ())
+    poll::until("writes resume", LONG_TIMEOUT, || {
+        cluster.kubectl_with(&["create", "--raw", path, "-f", "-"], &manifest)?.ok()
+    })
+    .map(|_| ())
 }
 
 #[test]
-fn two_of_five_may_die() -> anyhow::Result<()> {
+fn five_members_tolerate_two_failures() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver --store-members 5"))?;
     let leader = leader(&cluster, 5)?;
     let other = if leader == 1 { 2 } else { 1 };
@@ -68,16 +72,16 @@ fn two_of_five_may_die() -> anyhow::Result<()> {
     cluster.kill(&format!("store-{leader}"))?;
     cluster.kill(&format!("store-{other}"))?;
     let before = history.acknowledged();
-    poll::until("writes go on", LONG, || {
-        let since = history.acknowledged() - before;
-        if since < 100 { bail!("{since} since") } else { Ok(()) }
+    poll::until("writes continue", LONG_TIMEOUT, || {
+        let new_writes = history.acknowledged() - before;
+        if new_writes < 100 { bail!("only {new_writes} new writes") } else { Ok(()) }
     })?;
     history.verify().map(|_| ())
 }
 
 /// The number of the member whose metrics report it as the leader.
 fn leader(cluster: &Cluster, members: u8) -> anyhow::Result<u8> {
-    poll::until("a leader", LONG, || {
+    poll::until("a leader", LONG_TIMEOUT, || {
         for n in 1..=members {
             let name = if n == 1 { "store-health".to_owned() } else { format!("store-{n}-health") };
             let metrics = http_get("127.0.0.1", cluster.port(&name)?, "/metrics")?;
@@ -85,6 +89,6 @@ fn leader(cluster: &Cluster, members: u8) -> anyhow::Result<u8> {
                 return Ok(n);
             }
         }
-        None.context("no member leads")
+        None.context("no leader")
     })
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, Output, kubectl, poll};
 
-use crate::support::{LONG, WEB, http_get, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, ready_pods};
 
 /// More than the intermediate buffers hold.
-const MUCH: usize = 20_000_000;
+const LARGE_INPUT_BYTES: usize = 20_000_000;
 
 /// A kubectl command with WebSockets disabled.
-fn older(cluster: &Cluster, arguments: &[&str]) -> Command {
+fn spdy_kubectl(cluster: &Cluster, arguments: &[&str]) -> Command {
     let mut command = cluster.kubectl_command(arguments);
     command.env("KUBECTL_REMOTE_COMMAND_WEBSOCKETS", "false").env("KUBECTL_PORT_FORWARD_WEBSOCKETS", "false");
     command
@@ -23,7 +23,7 @@ fn older(cluster: &Cluster, arguments: &[&str]) -> Command {
 
 /// Runs a tool of the echo image in a Pod.
 fn exec(cluster: &Cluster, pod: &str, tool: &str) -> anyhow::Result<Output> {
-    kubectl::run(older(cluster, &["exec", pod, "--", "/echo", tool]), "")
+    kubectl::run(spdy_kubectl(cluster, &["exec", pod, "--", "/echo", tool]), "")
 }
 
 /// Checks that the output survives kubectl's first ping, which it sends after five seconds. By then the command has
@@ -34,7 +34,7 @@ fn read_slowly(mut kubectl: Command) -> anyhow::Result<()> {
     let mut input = tempfile::tempfile()?;
     input.write_all(&vec![b'x'; SIZE])?;
     input.rewind()?;
-    let mut running = Running(kubectl.stdin(input).stdout(Stdio::piped()).spawn()?);
+    let mut running = Background(kubectl.stdin(input).stdout(Stdio::piped()).spawn()?);
     let mut stdout = running.0.stdout.take().context("standard output")?;
     let mut output = Vec::new();
     while (&mut stdout).take(CHUNK).read_to_end(&mut output)? > 0 {
@@ -45,9 +45,9 @@ fn read_slowly(mut kubectl: Command) -> anyhow::Result<()> {
 }
 
 /// A background kubectl, killed on drop.
-struct Running(Child);
+struct Background(Child);
 
-impl Running {
+impl Background {
     /// Starts the command, and also returns a channel of its output lines.
     fn start(mut command: Command) -> anyhow::Result<(Self, Receiver<String>)> {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
@@ -64,7 +64,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for Background {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.0.kill();
@@ -73,7 +73,7 @@ impl Drop for Running {
 }
 
 #[test]
-fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
+fn streaming_works_over_spdy() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     cluster.apply(WEB)?;
     let pods = ready_pods(&cluster, "app=web", 2)?;
@@ -81,20 +81,20 @@ fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
     let address = pods[0]["status"]["podIP"].as_str().context("podIP")?;
 
     // This proves that it uses SPDY, since WebSocket requests do not have this header.
-    let result = kubectl::run(older(&cluster, &["exec", "-v=7", name, "--", "/echo", "say", "hello"]), "")?;
+    let result = kubectl::run(spdy_kubectl(&cluster, &["exec", "-v=7", name, "--", "/echo", "say", "hello"]), "")?;
     ensure!(result.stderr.contains("X-Stream-Protocol-Version"), "{}", result.stderr);
     assert_eq!(result.ok()?, "hello\n");
 
     // Both directions at once. The command exits at the end of its input.
-    let input = "0123456789".repeat(MUCH / 10);
+    let input = "0123456789".repeat(LARGE_INPUT_BYTES / 10);
     let mut file = tempfile::tempfile()?;
     file.write_all(input.as_bytes())?;
     file.rewind()?;
-    let back = older(&cluster, &["exec", "-i", name, "--", "/echo", "stdin"]).stdin(file).output()?;
-    ensure!(back.stdout == input.as_bytes(), "{} bytes came back, or others", back.stdout.len());
+    let echoed = spdy_kubectl(&cluster, &["exec", "-i", name, "--", "/echo", "stdin"]).stdin(file).output()?;
+    ensure!(echoed.stdout == input.as_bytes(), "the output ({} bytes) differs from the input", echoed.stdout.len());
 
     let copy = ["exec", "-i", name, "--", "/echo", "stdin"];
-    let readers = [older(&cluster, &copy), cluster.kubectl_command(&copy)];
+    let readers = [spdy_kubectl(&cluster, &copy), cluster.kubectl_command(&copy)];
     for reader in readers.map(|kubectl| std::thread::spawn(|| read_slowly(kubectl))) {
         reader.join().expect("the reader does not panic")?;
     }
@@ -102,19 +102,19 @@ fn clients_that_speak_spdy_are_served() -> anyhow::Result<()> {
     let failed = exec(&cluster, name, "nothing")?;
     assert_eq!((failed.code, failed.stdout.as_str()), (1, "echo: no tool named nothing\n"));
     assert_eq!(failed.stderr, "command terminated with exit code 1\n");
-    let missing = kubectl::run(older(&cluster, &["exec", name, "--", "/missing"]), "")?;
-    let why = "error: Internal error occurred: error executing command in container: ";
-    ensure!(missing.code == 1 && missing.stderr.starts_with(why), "{missing:?}");
+    let missing = kubectl::run(spdy_kubectl(&cluster, &["exec", name, "--", "/missing"]), "")?;
+    let prefix = "error: Internal error occurred: error executing command in container: ";
+    ensure!(missing.code == 1 && missing.stderr.starts_with(prefix), "{missing:?}");
 
-    let (_attached, lines) = Running::start(older(&cluster, &["attach", name]))?;
-    poll::until("the container's output", LONG, || {
+    let (_attached, lines) = Background::start(spdy_kubectl(&cluster, &["attach", name]))?;
+    poll::until("the container's output", LONG_TIMEOUT, || {
         http_get(address, 8080, "/attached")?;
         let output = lines.try_iter().find(|line| line == "GET /attached 200");
         output.context("nothing yet").map(drop)
     })?;
 
-    let (_forwards, lines) = Running::start(older(&cluster, &["port-forward", name, ":8080"]))?;
-    let first = lines.recv_timeout(LONG).context("port-forward printed nothing")?;
+    let (_forwards, lines) = Background::start(spdy_kubectl(&cluster, &["port-forward", name, ":8080"]))?;
+    let first = lines.recv_timeout(LONG_TIMEOUT).context("port-forward printed nothing")?;
     let port = first.strip_prefix("Forwarding from 127.0.0.1:").and_then(|rest| rest.split(' ').next());
     let port = port.with_context(|| first.clone())?.parse()?;
     // Each is a pair of streams on the same connection.

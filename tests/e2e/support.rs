@@ -14,11 +14,11 @@ use trireme_testkit::{Cluster, poll};
 pub(crate) const WEB: &str = include_str!("../../examples/web.yaml");
 
 /// The timeout for a state that needs running containers.
-pub(crate) const LONG: Duration = Duration::from_secs(60);
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until `count` Pods with the label are Ready, and returns them.
 pub(crate) fn ready_pods(cluster: &Cluster, label: &str, count: usize) -> anyhow::Result<Vec<Value>> {
-    poll::until(&format!("{count} ready Pods of {label}"), LONG, || {
+    poll::until(&format!("{count} ready Pods with label {label}"), LONG_TIMEOUT, || {
         let pods = items(cluster, &format!("get pods -l {label} -o json"))?;
         let ready: Vec<Value> =
             pods.into_iter().filter(|p| p["metadata"]["deletionTimestamp"].is_null() && is_ready(p)).collect();
@@ -44,7 +44,7 @@ pub(crate) fn is_ready(object: &Value) -> bool {
 pub(crate) fn condition<'a>(object: &'a Value, kind: &str) -> &'a str {
     object["status"]["conditions"]
         .as_array()
-        .and_then(|all| all.iter().find(|c| c["type"] == kind))
+        .and_then(|conditions| conditions.iter().find(|c| c["type"] == kind))
         .and_then(|c| c["status"].as_str())
         .unwrap_or_default()
 }
@@ -68,15 +68,15 @@ pub(crate) fn http_get(address: &str, port: u16, path: &str) -> anyhow::Result<S
 /// A kube-rs client with the administrator's credentials.
 pub(crate) async fn client(cluster: &Cluster) -> anyhow::Result<Client> {
     // Installing it a second time fails harmlessly.
-    let _installed_before = rustls::crypto::ring::default_provider().install_default();
+    let _already_installed = rustls::crypto::ring::default_provider().install_default();
     let kubeconfig = Kubeconfig::read_from(cluster.kubeconfig())?;
     Ok(Client::try_from(Config::from_custom_kubeconfig(kubeconfig, &KubeConfigOptions::default()).await?)?)
 }
 
 /// A process that is killed on drop.
-pub(crate) struct Ending(pub(crate) Child);
+pub(crate) struct KillOnDrop(pub(crate) Child);
 
-impl Drop for Ending {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
         // The process may have exited already.
         let _ = self.0.kill();

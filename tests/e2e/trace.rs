@@ -1,10 +1,10 @@
-//! One apply is one trace.
+//! A single `kubectl apply` produces a single trace.
 
 use anyhow::{Context as _, bail};
 use trireme_testkit::{Cluster, Collector, Options, poll};
-use trireme_tests::trace::whole;
+use trireme_tests::trace::complete_trace;
 
-use crate::support::{LONG, WEB, http_get, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, http_get, ready_pods};
 
 /// The hops whose propagation can be disabled, and the error that the check then reports.
 const HOPS: [(&str, &str); 6] = [
@@ -18,41 +18,41 @@ const HOPS: [(&str, &str); 6] = [
 
 #[test]
 fn an_apply_is_one_trace() -> anyhow::Result<()> {
-    let trace = whole(&applied(&[])?.spans())?;
+    let trace = complete_trace(&trace_apply(&[])?.spans())?;
     assert!(trace.len() > 50, "only {} spans", trace.len());
     Ok(())
 }
 
 /// With one hop's propagation disabled the same check must fail, which proves that it covers that hop.
 #[test]
-fn a_hop_that_loses_the_cause_is_noticed() -> anyhow::Result<()> {
-    for (hop, words) in HOPS {
-        let Err(error) = whole(&applied(&[("TRIREME_TRACE_CUT", hop)])?.spans()) else {
-            bail!("with {hop} cut the trace is still whole");
+fn a_hop_that_drops_the_cause_is_detected() -> anyhow::Result<()> {
+    for (hop, expected) in HOPS {
+        let Err(error) = complete_trace(&trace_apply(&[("TRIREME_TRACE_CUT", hop)])?.spans()) else {
+            bail!("with {hop} cut the trace is still complete");
         };
         println!("with {hop} cut: {error:#}");
-        assert!(format!("{error:#}").contains(words), "with {hop} cut: {error:#}");
+        assert!(format!("{error:#}").contains(expected), "with {hop} cut: {error:#}");
     }
     Ok(())
 }
 
 /// All spans of an apply. Its effects are complete, and the services have flushed their spans in a graceful shutdown.
-fn applied(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
+fn trace_apply(environment: &[(&str, &str)]) -> anyhow::Result<Collector> {
     let collector = Collector::start()?;
     let mut options = Options::new(&format!("--otlp {}", collector.url()));
     for (name, value) in environment {
         options = options.env(name, value);
     }
-    follow_up(&Cluster::up(options)?)?;
+    apply_and_stop(&Cluster::up(options)?)?;
     Ok(collector)
 }
 
 /// Applies the example, waits for all its effects, and stops the instance.
-pub(crate) fn follow_up(cluster: &Cluster) -> anyhow::Result<()> {
+pub(crate) fn apply_and_stop(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
     ready_pods(cluster, "app=web", 2)?;
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
-    poll::until("the Service responds", LONG, || http_get(address, 80, "/"))?;
+    poll::until("the Service responds", LONG_TIMEOUT, || http_get(address, 80, "/"))?;
     cluster.stop()
 }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 const PROJECTED: &str = "---
 {apiVersion: v1, kind: ConfigMap, metadata: {name: conf}, data: {a: one}}
@@ -33,7 +33,7 @@ spec:
 #[test]
 fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let files = || kubectl("exec app -- /echo cat /etc/app/conf.d/a /etc/app/one.ini /etc/app/conf.d/info/cores");
     cluster.apply(PROJECTED)?;
     kubectl("wait pod/app --for=condition=Ready --timeout=60s")?;
@@ -43,7 +43,7 @@ fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<(
     // Updating the Pod makes the kubelet refresh its volumes immediately.
     kubectl(r#"patch configmap conf --patch={"data":{"a":"two"}}"#)?;
     let mut round = 0;
-    poll::until("the update", LONG, || {
+    poll::until("the update", LONG_TIMEOUT, || {
         round += 1;
         kubectl(&format!("annotate pod app --overwrite round={round}"))?;
         ensure!(kubectl("exec app -- /echo cat /etc/app/a")? == "two" && files()? == "twoone2");
@@ -53,7 +53,7 @@ fn nested_volumes_are_mounted_and_outlive_their_config_map() -> anyhow::Result<(
     kubectl("delete configmap conf")?;
     cluster.kubectl("exec app -- /echo get 127.0.0.1:8080/exit")?;
     kubectl("wait pod/app --for=jsonpath={.status.containerStatuses[0].restartCount}=1 --timeout=60s")?;
-    assert_eq!(poll::until("the restart", LONG, files)?, "twotwo2");
+    assert_eq!(poll::until("the restart", LONG_TIMEOUT, files)?, "twotwo2");
     kubectl("delete pod app --timeout=60s").map(drop)
 }
 
@@ -95,27 +95,27 @@ fn sample(metrics: &str, name: &str, label: &str) -> anyhow::Result<f64> {
 }
 
 #[test]
-fn a_pod_with_a_local_volume_is_measured_and_leaves_its_data() -> anyhow::Result<()> {
+fn a_local_volume_reports_metrics_and_retains_its_data() -> anyhow::Result<()> {
     let disk = tempfile::tempdir()?;
     let cluster = Cluster::up(Options::new(""))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     let kubelet = |path: &str| kubectl(&format!("get --raw /api/v1/nodes/node-1/proxy/{path}"));
     cluster.apply(&LOCAL.replace("DIRECTORY", &disk.path().to_string_lossy()))?;
     kubectl("wait pod/db --for=condition=Ready --timeout=60s")?;
     kubectl("exec db -- /echo write /data/rows 42")?;
 
     let resource = kubelet("metrics/resource")?;
-    let of_db = r#"pod="db""#;
+    let db_label = r#"pod="db""#;
     assert!(sample(&resource, "node_cpu_usage_seconds_total", "")? > 0.0);
-    assert!(sample(&resource, "container_cpu_usage_seconds_total", of_db)? > 0.0);
-    let working_set = sample(&resource, "container_memory_working_set_bytes", of_db)?;
+    assert!(sample(&resource, "container_cpu_usage_seconds_total", db_label)? > 0.0);
+    let working_set = sample(&resource, "container_memory_working_set_bytes", db_label)?;
     assert!(working_set > 0.0 && working_set < sample(&resource, "node_memory_working_set_bytes", "")?);
     let cadvisor = kubelet("metrics/cadvisor")?;
     assert_eq!(sample(&cadvisor, "container_spec_memory_limit_bytes", r#"container="db""#)?, f64::from(64 << 20));
-    assert!(sample(&cadvisor, "container_network_receive_bytes_total", of_db)? > 0.0);
+    assert!(sample(&cadvisor, "container_network_receive_bytes_total", db_label)? > 0.0);
     assert!(sample(&kubelet("metrics/probes")?, "prober_probe_total", r#"result="successful""#)? >= 1.0);
     let capacity = || sample(&kubelet("metrics")?, "kubelet_volume_stats_capacity_bytes", r#"claim="data""#);
-    assert!(poll::until("volume stats", LONG, capacity)? > 0.0);
+    assert!(poll::until("volume stats", LONG_TIMEOUT, capacity)? > 0.0);
 
     let summary: Value = serde_json::from_str(&kubelet("stats/summary")?)?;
     let pods = summary["pods"].as_array().context("no pods")?;

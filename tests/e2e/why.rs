@@ -7,9 +7,9 @@ use std::process::Command;
 use anyhow::{Context as _, bail};
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Options, poll, program};
+use trireme_testkit::{Cluster, Options, poll, trireme_binary};
 
-use crate::support::{LONG, WEB, ready_pods};
+use crate::support::{LONG_TIMEOUT, WEB, ready_pods};
 
 const BROKEN: &str = include_str!("why/broken.yaml");
 
@@ -48,9 +48,9 @@ const REJECTED: [Case<'static>; 7] = [
     ("-f FOREIGN/shop.yaml", "none", "Accepted"),
 ];
 
-/// One cluster for all cases, because starting it takes longest. Failures are reported at the end.
+/// One cluster for all cases, because startup dominates the run time. Failures are reported at the end.
 #[test]
-fn the_component_at_fault_is_named() -> anyhow::Result<()> {
+fn identifies_the_component_at_fault() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--store-members 3"))?;
     let mut checker = Checker { cluster: &cluster, failures: String::new() };
     cluster.apply(WEB)?;
@@ -58,21 +58,21 @@ fn the_component_at_fault_is_named() -> anyhow::Result<()> {
     // The Deployment's status lags behind its Pods, and until it catches up the diagnosis names the controllers.
     cluster.kubectl("rollout status deployment/web --timeout=60s")?.ok()?;
     // Services retain only their most recent spans.
-    traced(&cluster)?;
+    check_trace(&cluster)?;
     cluster.apply(BROKEN)?;
     cluster.kubectl("delete configmap held --wait=false")?.ok()?;
-    foreign(&cluster)?;
-    checker.all(&OBJECTS);
-    checker.all(&REJECTED);
+    write_foreign_files(&cluster)?;
+    checker.check_all(&OBJECTS);
+    checker.check_all(&REJECTED);
     // Both renew their Leases every ten seconds. Other cases run until the missed renewals show.
     cluster.kill("proxy-1")?;
     cluster.kill("dns")?;
-    tainted(&mut checker)?;
-    network(&mut checker)?;
-    components(&mut checker)?;
-    runtime(&mut checker)?;
-    node(&mut checker)?;
-    store(&mut checker)?;
+    check_taint(&mut checker)?;
+    check_network(&mut checker)?;
+    check_components(&mut checker)?;
+    check_runtime(&mut checker)?;
+    check_node(&mut checker)?;
+    check_store(&mut checker)?;
     if !checker.failures.is_empty() {
         bail!("{}", checker.failures);
     }
@@ -86,15 +86,15 @@ struct Checker<'a> {
 
 impl Checker<'_> {
     /// Polls until every diagnosis is the expected one. A fault shows only after its component has made an attempt.
-    fn all(&mut self, cases: &[Case<'_>]) {
-        let mut open = cases.to_vec();
-        let result = poll::until("answers", LONG, || {
+    fn check_all(&mut self, cases: &[Case<'_>]) {
+        let mut pending = cases.to_vec();
+        let result = poll::until("the expected diagnoses", LONG_TIMEOUT, || {
             let mut mismatches = String::new();
-            open.retain(|case| match check(self.cluster, *case) {
+            pending.retain(|case| match check(self.cluster, *case) {
                 Ok(()) => false,
                 Err(error) => writeln!(mismatches, "{error:#}").is_ok(),
             });
-            if open.is_empty() { Ok(()) } else { bail!("{mismatches}") }
+            if pending.is_empty() { Ok(()) } else { bail!("{mismatches}") }
         });
         if let Err(error) = result {
             let _ = writeln!(self.failures, "{error:#}");
@@ -103,9 +103,9 @@ impl Checker<'_> {
 }
 
 fn check(cluster: &Cluster, (arguments, component, reason): Case<'_>) -> anyhow::Result<()> {
-    let answer = why(cluster, arguments)?;
-    if answer["component"] != component || answer["reason"] != reason {
-        bail!("{arguments}: not {component} {reason}, but {answer}");
+    let diagnosis = why(cluster, arguments)?;
+    if diagnosis["component"] != component || diagnosis["reason"] != reason {
+        bail!("{arguments}: expected {component} {reason}, got {diagnosis}");
     }
     Ok(())
 }
@@ -117,25 +117,25 @@ fn why(cluster: &Cluster, arguments: &str) -> anyhow::Result<Value> {
 }
 
 /// Checks that `trireme trace` lists the services that took part in the apply, from their own spans.
-fn traced(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_trace(cluster: &Cluster) -> anyhow::Result<()> {
     let state = cluster.state();
     let trace = run_json(cluster, &format!("trace deployment/web --state-dir {}", state.display()))?;
     let components = trace["components"].as_array().context("components")?;
     for service in ["apiserver", "store", "controllers", "scheduler", "kubelet"] {
-        let took = components.iter().find(|took| took["service"] == service).with_context(|| service.to_owned())?;
-        assert!(took["micros"].as_u64() > Some(0), "{took}");
+        let component =
+            components.iter().find(|component| component["service"] == service).with_context(|| service.to_owned())?;
+        assert!(component["micros"].as_u64() > Some(0), "{component}");
     }
     assert_eq!(trace["now"]["component"], "none");
-    let elsewhere = run_json(cluster, "trace deployment/web --state-dir nowhere")?;
-    assert!(trace["gap"].is_null() && elsewhere["gap"].is_string(), "{}", elsewhere["gap"]);
+    let without_state = run_json(cluster, "trace deployment/web --state-dir nowhere")?;
+    assert!(trace["gap"].is_null() && without_state["gap"].is_string(), "{}", without_state["gap"]);
     Ok(())
 }
 
-/// Runs a `trireme` command and returns its JSON output. It runs as the administrator unless the line names another
-/// user.
-fn run_json(cluster: &Cluster, line: &str) -> anyhow::Result<Value> {
-    let mut command = Command::new(program()?);
-    command.env("KUBECONFIG", cluster.kubeconfig()).args(line.split_whitespace()).args(["-o", "json"]);
+/// Runs a `trireme` command and returns its JSON output. It runs as the administrator unless `args` names another user.
+fn run_json(cluster: &Cluster, args: &str) -> anyhow::Result<Value> {
+    let mut command = Command::new(trireme_binary()?);
+    command.env("KUBECONFIG", cluster.kubeconfig()).args(args.split_whitespace()).args(["-o", "json"]);
     let output = command.output()?;
     if !output.status.success() {
         bail!("{}", String::from_utf8_lossy(&output.stderr));
@@ -145,10 +145,11 @@ fn run_json(cluster: &Cluster, line: &str) -> anyhow::Result<Value> {
 
 /// Writes another cluster's keys, kubeconfigs that each use half of them, and three manifests: an invalid one, one for
 /// something new, and one that creates the namespace it needs.
-fn foreign(cluster: &Cluster) -> anyhow::Result<()> {
+fn write_foreign_files(cluster: &Cluster) -> anyhow::Result<()> {
     let directory = cluster.state().join("foreign");
     let server = format!("https://127.0.0.1:{}", cluster.port("apiserver")?);
-    let generated = Command::new(program()?).args(["pki", "--server", &server, "--dir"]).arg(&directory).output()?;
+    let generated =
+        Command::new(trireme_binary()?).args(["pki", "--server", &server, "--dir"]).arg(&directory).output()?;
     if !generated.status.success() {
         bail!("trireme pki: {}", String::from_utf8_lossy(&generated.stderr));
     }
@@ -164,48 +165,48 @@ fn foreign(cluster: &Cluster) -> anyhow::Result<()> {
         "contexts": [{"name": "x", "context": {"cluster": "x", "user": "x"}}],
     });
     fs::write(directory.join("client"), config.to_string())?;
-    let mismatches = WEB.replace("containerPort: 8080", "containerPort: 80800");
-    fs::write(directory.join("wrong.yaml"), mismatches)?;
+    let invalid = WEB.replace("containerPort: 8080", "containerPort: 80800");
+    fs::write(directory.join("wrong.yaml"), invalid)?;
     let shop = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}});
-    let inside = WEB.replace("metadata:\n  name: web", "metadata:\n  namespace: shop\n  name: web");
-    fs::write(directory.join("shop.yaml"), format!("{shop}\n---\n{inside}"))?;
+    let namespaced = WEB.replace("metadata:\n  name: web", "metadata:\n  namespace: shop\n  name: web");
+    fs::write(directory.join("shop.yaml"), format!("{shop}\n---\n{namespaced}"))?;
     Ok(fs::write(directory.join("new.yaml"), WEB.replace("name: web", "name: new"))?)
 }
 
-fn pod(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
+fn create_pod(cluster: &Cluster, name: &str) -> anyhow::Result<()> {
     let spec = json!({"containers": [{"name": "echo", "image": "trireme.local/echo:1"}]});
     let pod = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec});
     cluster.apply(&pod.to_string()).map(drop)
 }
 
-fn tainted(checker: &mut Checker<'_>) -> anyhow::Result<()> {
+fn check_taint(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     checker.cluster.kubectl("taint node node-1 dedicated=x:NoSchedule")?.ok()?;
-    pod(checker.cluster, "taint")?;
-    checker.all(&[("pod/taint", "scheduler", "UntoleratedTaint")]);
+    create_pod(checker.cluster, "taint")?;
+    checker.check_all(&[("pod/taint", "scheduler", "UntoleratedTaint")]);
     checker.cluster.kubectl("taint node node-1 dedicated-")?.ok()?;
     Ok(())
 }
 
 /// The network plugin is missing, and the agent that would repair its configuration is paused.
-fn network(checker: &mut Checker<'_>) -> anyhow::Result<()> {
+fn check_network(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     let directory = checker.cluster.state().join("nodes/1/cni");
     let file = fs::read_dir(&directory)?.next().context("no CNI configuration")??.path();
     let config = fs::read_to_string(&file)?;
     checker.cluster.signal("network-1", Signal::SIGSTOP)?;
     fs::write(&file, config.replace("\"bridge\"", "\"gone\""))?;
-    pod(checker.cluster, "network")?;
-    checker.all(&[("pod/network", "network", "FailedCreatePodSandBox")]);
+    create_pod(checker.cluster, "network")?;
+    checker.check_all(&[("pod/network", "network", "FailedCreatePodSandBox")]);
     fs::write(&file, config)?;
     checker.cluster.signal("network-1", Signal::SIGCONT)
 }
 
 /// The scheduler and the controllers are stopped. The proxy and DNS were stopped earlier.
-fn components(checker: &mut Checker<'_>) -> anyhow::Result<()> {
+fn check_components(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     checker.cluster.kill("scheduler")?;
     checker.cluster.kill("controllers")?;
-    pod(checker.cluster, "unscheduled")?;
+    create_pod(checker.cluster, "unscheduled")?;
     checker.cluster.apply(&WEB.replace("name: web", "name: late").replace("app: web", "app: late"))?;
-    checker.all(&[
+    checker.check_all(&[
         ("pod/unscheduled", "scheduler", "SchedulerNotRunning"),
         ("service/web", "proxy", "ProxySilent"),
         ("service/outside", "dns", "DnsSilent"),
@@ -216,27 +217,27 @@ fn components(checker: &mut Checker<'_>) -> anyhow::Result<()> {
 }
 
 /// containerd is unresponsive, but running containers continue.
-fn runtime(checker: &mut Checker<'_>) -> anyhow::Result<()> {
+fn check_runtime(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     checker.cluster.signal("containerd-1", Signal::SIGSTOP)?;
-    pod(checker.cluster, "unmade")?;
-    checker.all(&[
+    create_pod(checker.cluster, "unmade")?;
+    checker.check_all(&[
         ("node/node-1", "runtime", "ContainerRuntimeNotReady"),
         ("pod/unmade", "runtime", "ContainerRuntimeNotReady"),
     ]);
     checker.cluster.signal("containerd-1", Signal::SIGCONT)
 }
 
-fn node(checker: &mut Checker<'_>) -> anyhow::Result<()> {
+fn check_node(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     checker.cluster.kill("kubelet-1")?;
-    checker.all(&[("node/node-1", "node", "NodeStatusUnknown"), ("deployment/web", "node", "NodeStatusUnknown")]);
+    checker.check_all(&[("node/node-1", "node", "NodeStatusUnknown"), ("deployment/web", "node", "NodeStatusUnknown")]);
     Ok(())
 }
 
 /// Two of three members are down. Writes fail, but earlier data can still be read.
-fn store(checker: &mut Checker<'_>) -> anyhow::Result<()> {
+fn check_store(checker: &mut Checker<'_>) -> anyhow::Result<()> {
     checker.cluster.kill("store-2")?;
-    checker.all(&[("node/node-1", "node", "NodeStatusUnknown")]);
+    checker.check_all(&[("node/node-1", "node", "NodeStatusUnknown")]);
     checker.cluster.kill("store-3")?;
-    checker.all(&[("deployment/web", "store", "NoQuorum"), ("-f FOREIGN/new.yaml", "store", "NoQuorum")]);
+    checker.check_all(&[("deployment/web", "store", "NoQuorum"), ("-f FOREIGN/new.yaml", "store", "NoQuorum")]);
     Ok(())
 }

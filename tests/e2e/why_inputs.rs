@@ -10,7 +10,7 @@ use std::thread;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use trireme_testkit::{Cluster, Options, program};
+use trireme_testkit::{Cluster, Options, trireme_binary};
 
 #[test]
 fn inputs_are_read_as_kubectl_reads_them() -> anyhow::Result<()> {
@@ -24,11 +24,11 @@ fn inputs_are_read_as_kubectl_reads_them() -> anyhow::Result<()> {
     let mut test = Comparison { cluster, token, server, dir: tempfile::tempdir()?, failures: Vec::new() };
     test.write("kube/ca", fs::read(test.cluster.state().join("pki/ca.crt"))?);
     test.write("kube/plain", test.kubeconfig(&json!({}), &json!({"token": test.token})));
-    merging_and_flags(&mut test);
-    encodings(&mut test);
-    users(&mut test);
-    clusters(&mut test);
-    manifests(&mut test);
+    check_merging_and_flags(&mut test);
+    check_encodings(&mut test);
+    check_users(&mut test);
+    check_clusters(&mut test);
+    check_manifests(&mut test);
     assert!(test.failures.is_empty(), "{}", test.failures.join("\n"));
     Ok(())
 }
@@ -58,8 +58,8 @@ impl Comparison {
         )
     }
 
-    /// Runs both tools with `KUBECONFIG=files`; both must succeed or fail as `works` says.
-    fn check(&mut self, files: &str, flags: &str, works: bool) {
+    /// Runs both tools with `KUBECONFIG=files`; both must succeed if `should_succeed` is set, and fail otherwise.
+    fn check(&mut self, files: &str, flags: &str, should_succeed: bool) {
         let run = |mut command: Command, verb: &str| {
             command.current_dir(self.dir.path()).env_clear().env("HOME", self.dir.path()).env("KUBECONFIG", files);
             command.env("PATH", std::env::var_os("PATH").unwrap()).env("HTTPS_PROXY", "http://127.0.0.1:1");
@@ -71,21 +71,25 @@ impl Comparison {
             ["get sa/tester", "why sa/tester"]
         };
         let kubectl = run(Command::new(self.cluster.kubectl_command(&[]).get_program()), verbs[0]);
-        let why = run(Command::new(program().unwrap()), verbs[1]);
+        let why = run(Command::new(trireme_binary().unwrap()), verbs[1]);
         let output = String::from_utf8([why.stdout, why.stderr].concat()).unwrap();
         let is_safe = !output.contains(&self.token[..16]) && !output.contains("panicked");
-        if kubectl.status.success() != works || output.starts_with("nothing is wrong") != works || !is_safe {
-            self.failures.push(format!("{files} {flags}: expected {works}\nkubectl: {kubectl:?}\nwhy: {output}"));
+        if kubectl.status.success() != should_succeed
+            || output.starts_with("nothing is wrong") != should_succeed
+            || !is_safe
+        {
+            self.failures
+                .push(format!("{files} {flags}: expected {should_succeed}\nkubectl: {kubectl:?}\nwhy: {output}"));
         }
     }
 
-    fn check_kubeconfig(&mut self, name: &str, contents: impl AsRef<[u8]>, works: bool) {
+    fn check_kubeconfig(&mut self, name: &str, contents: impl AsRef<[u8]>, should_succeed: bool) {
         self.write(&format!("kube/{name}"), contents);
-        self.check(&format!("kube/{name}"), "", works);
+        self.check(&format!("kube/{name}"), "", should_succeed);
     }
 }
 
-fn merging_and_flags(test: &mut Comparison) {
+fn check_merging_and_flags(test: &mut Comparison) {
     test.write("empty", "");
     test.write("blank", "{current-context: '', clusters: null, preferences: null}");
     test.write("override", "users: [{name: u, user: {token: wrong}}]");
@@ -104,23 +108,23 @@ fn merging_and_flags(test: &mut Comparison) {
     test.check("kube/contextless", &format!("--cluster c --token {token} --user u"), false);
 }
 
-fn encodings(test: &mut Comparison) {
-    let plain = test.kubeconfig(&json!({}), &json!({"token": test.token}));
-    let windows = format!("\u{feff}{}", plain.replace('\n', "\r\n"));
+fn check_encodings(test: &mut Comparison) {
+    let base = test.kubeconfig(&json!({}), &json!({"token": test.token}));
+    let windows = format!("\u{feff}{}", base.replace('\n', "\r\n"));
     test.check_kubeconfig("utf16", windows.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>(), true);
     test.check_kubeconfig("bom", windows, true);
-    for (name, tail, works) in [
+    for (name, tail, should_succeed) in [
         ("key-twice", "current-context: x", true),
         ("unused-user", "- {name: o, user: {auth-provider: {name: oidc, config: null}}}", true),
         ("second-document", "---\ncurrent-context: other", true),
         ("user-twice", "- {name: u, user: {}}", false),
         ("tab", "\tas: b", false),
     ] {
-        test.check_kubeconfig(name, format!("{plain}{tail}\n"), works);
+        test.check_kubeconfig(name, format!("{base}{tail}\n"), should_succeed);
     }
 }
 
-fn users(test: &mut Comparison) {
+fn check_users(test: &mut Comparison) {
     let (token, version) = (test.token.clone(), "client.authentication.k8s.io/v1beta1");
     test.write("kube/token", format!("{token}\r\n"));
     test.write("kube/plugin", "#!/bin/sh\necho \"$OUTPUT\"\nexit $1\n");
@@ -129,7 +133,7 @@ fn users(test: &mut Comparison) {
         let env = json!([{"name": "OUTPUT", "value": output}]);
         json!({"exec": {"apiVersion": version, "command": "./plugin", "args": [code], "env": env}})
     };
-    for (name, user, works) in [
+    for (name, user, should_succeed) in [
         ("token-file", json!({"token": "stale", "tokenFile": "token"}), true),
         ("empty-fields", json!({"token": token, "client-key": "", "username": "", "as": "", "exec": null}), true),
         ("exec", exec(&credential, "0"), true),
@@ -139,15 +143,15 @@ fn users(test: &mut Comparison) {
         ("wrong-type", json!({"token": [token]}), false),
         ("wrong-field", json!({"tokenFile": token}), false),
     ] {
-        test.check_kubeconfig(name, test.kubeconfig(&json!({}), &user), works);
+        test.check_kubeconfig(name, test.kubeconfig(&json!({}), &user), should_succeed);
     }
 }
 
-fn clusters(test: &mut Comparison) {
+fn check_clusters(test: &mut Comparison) {
     let mut wrapped = STANDARD.encode(fs::read(test.dir.path().join("kube/ca")).unwrap());
     wrapped.insert(76, '\n');
-    let proxy = proxy(test.cluster.port("apiserver").unwrap());
-    for (name, cluster, works) in [
+    let proxy = start_proxy(test.cluster.port("apiserver").unwrap());
+    for (name, cluster, should_succeed) in [
         ("wrapped", json!({"certificate-authority": "", "certificate-authority-data": wrapped}), true),
         ("two-cas", json!({"certificate-authority-data": wrapped}), false),
         ("insecure", json!({"certificate-authority": null, "insecure-skip-tls-verify": true}), true),
@@ -156,12 +160,12 @@ fn clusters(test: &mut Comparison) {
         ("proxy", json!({"server": "https://127.0.0.1:1", "proxy-url": proxy}), true),
         ("proxy-down", json!({"proxy-url": format!("http://ann:{}@127.0.0.1:1", test.token)}), false),
     ] {
-        test.check_kubeconfig(name, test.kubeconfig(&cluster, &json!({"token": test.token})), works);
+        test.check_kubeconfig(name, test.kubeconfig(&cluster, &json!({"token": test.token})), should_succeed);
     }
 }
 
 /// Starts a CONNECT proxy that requires a password and always tunnels to the local `port`; returns its URL.
-fn proxy(port: u16) -> String {
+fn start_proxy(port: u16) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://ann:p%40ss@{}", listener.local_addr().unwrap());
     thread::spawn(move || {
@@ -180,19 +184,19 @@ fn proxy(port: u16) -> String {
     url
 }
 
-fn manifests(test: &mut Comparison) {
-    let map = |metadata: Value, value: &str| {
+fn check_manifests(test: &mut Comparison) {
+    let config_map = |metadata: Value, value: &str| {
         json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"a": value}}).to_string()
     };
-    let (good, bad) = (map(json!({"name": "a"}), ""), map(json!({"name": "Not_Valid"}), ""));
+    let (good, bad) = (config_map(json!({"name": "a"}), ""), config_map(json!({"name": "Not_Valid"}), ""));
     test.write("dir/a.yaml", &good);
     test.write("dir/notes.txt", "not a manifest");
     test.write("dir/sub/b.json", &bad);
     test.write("stream", format!("{good}\n{bad}"));
-    test.write("exported", map(json!({"name": "a", "namespace": "default", "resourceVersion": "5"}), ""));
-    test.write("generated", map(json!({"generateName": "a-"}), ""));
-    test.write("large", map(json!({"name": "a"}), &"x".repeat(260_000)));
-    test.write("escaped", map(json!({"name": "a"}), &"<".repeat(44_000)));
+    test.write("exported", config_map(json!({"name": "a", "namespace": "default", "resourceVersion": "5"}), ""));
+    test.write("generated", config_map(json!({"generateName": "a-"}), ""));
+    test.write("large", config_map(json!({"name": "a"}), &"x".repeat(260_000)));
+    test.write("escaped", config_map(json!({"name": "a"}), &"<".repeat(44_000)));
     for flags in ["-f dir", "-f empty,dir -f exported", "-f large"] {
         test.check("kube/plain", flags, true);
     }

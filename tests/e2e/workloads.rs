@@ -13,7 +13,7 @@ use kube::{
 use serde_json::json;
 use trireme_testkit::{Cluster, Options, poll};
 
-use crate::support::{self, LONG};
+use crate::support::{self, LONG_TIMEOUT};
 
 const APPLICATION: &str = "
 {apiVersion: v1, kind: Service, metadata: {name: db}, spec: {clusterIP: None, selector: {app: db}}}
@@ -48,7 +48,7 @@ spec:
 #[test]
 fn a_job_reaches_each_member_of_a_statefulset_and_a_drain_respects_its_budget() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(""))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     cluster.apply(&format!("---{APPLICATION}"))?;
     kubectl("rollout status statefulset/db --timeout=60s")?;
     cluster.apply(CLIENT)?;
@@ -80,7 +80,7 @@ spec:
   template: {metadata: {labels: {app: set}}, spec: {nodeName: simulated, containers: [{name: c, image: c}]}}
 ";
 
-/// Plays the kubelet, and a garbage collector that deletes each finished Pod at once.
+/// Simulates the kubelet, and a garbage collector that deletes each finished Pod immediately.
 #[derive(Default)]
 struct SimulatedNode {
     /// The UIDs of the Job's Pods.
@@ -119,7 +119,7 @@ impl SimulatedNode {
 }
 
 #[test]
-fn killed_workers_count_each_completion_once_and_never_double_an_ordinal() -> anyhow::Result<()> {
+fn killed_workers_count_each_completion_once_and_never_duplicate_an_ordinal() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new(
         "--only store,apiserver,controllers --nodes 0 --controllers 2 --set controllers.shards=4 \
          --set controllers.claim-duration=3s --set controllers.controllers=job,statefulset,serviceaccount",
@@ -141,7 +141,7 @@ fn killed_workers_count_each_completion_once_and_never_double_an_ordinal() -> an
         cluster.kill("controllers-2")?;
         cluster.start()?;
     }
-    let job = poll::until("the Job to complete and the set to roll", LONG, || {
+    let job = poll::until("the Job to complete and the set to roll", LONG_TIMEOUT, || {
         runtime.block_on(node.sync(&pods)).unwrap();
         let job = cluster.kubectl("get job job -o json")?.json()?;
         ensure!(support::condition(&job, "Complete") == "True" && node.stopped >= 3, "{}", job["status"]);
@@ -203,7 +203,7 @@ spec:
 fn pods_wait_for_their_provisioner_without_blocking_the_scheduler() -> anyhow::Result<()> {
     let cluster =
         Cluster::up(Options::new("--only store,apiserver,controllers,scheduler --nodes 0 --set controllers.shards=4"))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok();
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok();
     cluster.apply(UNPROVISIONED)?;
     poll::until("every claim to be handed to the provisioner", Duration::from_secs(180), || {
         let claims = cluster.kubectl("get pvc -o json")?.json()?;

@@ -27,10 +27,10 @@ impl Profile {
 }
 
 /// The profile that tests use. It has assertions enabled and builds in a third of the time.
-pub(crate) const TESTED: Profile = Profile::Dev;
+pub(crate) const TEST_PROFILE: Profile = Profile::Dev;
 
 /// Builds all targets that the tests run, including the tests themselves.
-pub(crate) fn everything() -> anyhow::Result<()> {
+pub(crate) fn all_targets() -> anyhow::Result<()> {
     run(cargo().args(["build", "--locked", "--workspace", "--all-targets"]))
 }
 

@@ -16,7 +16,7 @@ use crate::{
 /// A cluster started by `trireme up`. It is stopped on drop.
 pub(crate) struct Cluster {
     directory: tempfile::TempDir,
-    program: PathBuf,
+    binary: PathBuf,
 }
 
 impl Cluster {
@@ -25,11 +25,11 @@ impl Cluster {
     /// # Errors
     /// The binaries are not built, or a component fails to start.
     pub(crate) fn up(arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> anyhow::Result<Self> {
-        let cluster = Self { directory: tempfile::tempdir()?, program: build::TESTED.directory().join("trireme") };
-        if !cluster.program.exists() {
+        let cluster = Self { directory: tempfile::tempdir()?, binary: build::TEST_PROFILE.directory().join("trireme") };
+        if !cluster.binary.exists() {
             bail!("nothing is built: run `cargo xtask build --dev` first");
         }
-        let mut up = command(&cluster.program);
+        let mut up = command(&cluster.binary);
         up.args(["up", "--no-examples", "--state-dir"]).arg(cluster.state()).args(arguments);
         run(up.stdout(Stdio::null()))?;
         Ok(cluster)
@@ -53,7 +53,7 @@ impl Cluster {
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        let mut down = command(&self.program);
+        let mut down = command(&self.binary);
         if let Err(error) = run(down.args(["down", "--state-dir"]).arg(self.state()).stdout(Stdio::null())) {
             eprintln!("xtask: {error:#}");
         }

@@ -50,10 +50,11 @@ pub(crate) fn archive() -> anyhow::Result<PathBuf> {
     Ok(directory.join(file))
 }
 
-/// Installs from the archive, and from the committed `HEAD` with `cargo install --git`, and runs a Deployment with each.
+/// Installs from the archive, and from the committed `HEAD` with `cargo install --git`, and runs a Deployment with
+/// each.
 pub(crate) fn install_test() -> anyhow::Result<()> {
     setup::run()?;
-    setup::programs(&[("curl", "curl"), ("git", "git")])?;
+    setup::binaries(&[("curl", "curl"), ("git", "git")])?;
     let archive = archive()?;
     run(command("tests/install/run.sh").arg(archive).arg(paths::target()))
 }

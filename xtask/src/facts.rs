@@ -2,7 +2,7 @@
 //!
 //! The types of the modules k8s.io/{api,apimachinery,apiextensions-apiserver,kube-aggregator} are read from Go's module
 //! cache (`go mod download` fetches them once). Field names, types and numbers come from the struct tags, and list
-//! types, keys and defaults from the comment markers. Only these facts are taken. `crates/kinds/src/facts.rs` describes
+//! types, keys and defaults from the comment markers. Nothing else is extracted. `crates/kinds/src/facts.rs` describes
 //! the notation.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ const VERSION: &str = "v0.37.2";
 const MODULES: [&str; 4] =
     ["k8s.io/api", "k8s.io/apimachinery", "k8s.io/apiextensions-apiserver", "k8s.io/kube-aggregator"];
 /// The packages whose kinds are served. The types that they refer to are included.
-const SERVED: [&str; 26] = [
+const SERVED_PACKAGES: [&str; 26] = [
     "k8s.io/api/admissionregistration/v1",
     "k8s.io/api/apidiscovery/v2",
     "k8s.io/api/apps/v1",
@@ -55,7 +55,7 @@ pub(crate) fn run() -> Result<()> {
     let source = Modules::download()?;
     let mut packages = go::Packages::new(&source);
     let mut table = render::Table::default();
-    for package in SERVED {
+    for package in SERVED_PACKAGES {
         for name in packages.kinds(package)? {
             table.add(&mut packages, package, &name)?;
         }
@@ -81,17 +81,17 @@ impl Modules {
     fn download() -> Result<Self> {
         let mut roots = BTreeMap::new();
         for module in MODULES {
-            let wanted = format!("{module}@{VERSION}");
+            let versioned = format!("{module}@{VERSION}");
             // Run outside this repository, so that no go.mod is required.
             let output = Command::new("go")
-                .args(["mod", "download", "-json", &wanted])
+                .args(["mod", "download", "-json", &versioned])
                 .current_dir(std::env::temp_dir())
                 .output()
                 .context("`cargo xtask facts` needs Go (apt-get install golang-go)")?;
             let module_info: serde_json::Value = serde_json::from_slice(&output.stdout)
-                .with_context(|| format!("go mod download {wanted}: {}", String::from_utf8_lossy(&output.stderr)))?;
+                .with_context(|| format!("go mod download {versioned}: {}", String::from_utf8_lossy(&output.stderr)))?;
             let Some(dir) = module_info["Dir"].as_str() else {
-                bail!("go mod download {wanted}: {}", module_info["Error"])
+                bail!("go mod download {versioned}: {}", module_info["Error"])
             };
             roots.insert(module, PathBuf::from(dir));
         }
@@ -103,7 +103,7 @@ impl Modules {
         let Some((module, root)) =
             self.roots.iter().find(|(m, _)| package.strip_prefix(**m).is_some_and(|rest| rest.starts_with('/')))
         else {
-            bail!("no module has {package}")
+            bail!("no module contains {package}")
         };
         let dir = root.join(package[module.len()..].trim_start_matches('/'));
         let mut files = BTreeSet::new();

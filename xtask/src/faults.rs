@@ -8,10 +8,10 @@ use crate::{
     setup, tools,
 };
 
-/// Each kind of fault once, in CI.
-const SHORT: u32 = 10;
+/// The number of faults in CI: one of each kind.
+const CI_FAULT_COUNT: u32 = 10;
 
-/// How many faults, and on which binaries.
+/// Options of `cargo xtask faults`.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Number of faults.
@@ -27,7 +27,7 @@ pub(crate) struct Options {
 
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     prepare()?;
-    build::everything()?;
+    build::all_targets()?;
     inject(options)
 }
 
@@ -35,7 +35,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 pub(crate) fn prepare() -> anyhow::Result<()> {
     setup::require(host::is_root(), "needs root")?;
     tools::require_go("the fault test")?;
-    setup::programs(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
+    setup::binaries(&[("ip", "iproute2"), ("nft", "nftables"), ("unshare", "util-linux")])?;
     let go = |arguments: &[&str]| {
         let mut go = command("go");
         go.args(arguments).current_dir(paths::root().join("tests/faults")).env("CGO_ENABLED", "0");
@@ -44,27 +44,28 @@ pub(crate) fn prepare() -> anyhow::Result<()> {
     execute(go(&["build", "-trimpath", "-buildvcs=false", "-o"]).arg(binary()))
 }
 
-/// The part that CI runs.
+/// Runs the short version, for CI.
 pub(crate) fn run_short() -> anyhow::Result<()> {
-    inject(&Options { count: SHORT, seed: 1, upgrade_from: None })
+    inject(&Options { count: CI_FAULT_COUNT, seed: 1, upgrade_from: None })
 }
 
 fn binary() -> PathBuf {
     paths::target().join("faults/faults")
 }
 
-/// The test's network has no route out, and its processes and mounts end with it.
+/// Runs the test in new namespaces: its network has no route out, and its processes and mounts are removed when it
+/// exits.
 fn inject(options: &Options) -> anyhow::Result<()> {
     let old = options.upgrade_from.as_deref().map(build_store).transpose()?;
     let mut test = command("unshare");
     test.args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]).arg(binary());
-    test.arg("-store").arg(build::TESTED.directory().join("trireme-store"));
+    test.arg("-store").arg(build::TEST_PROFILE.directory().join("trireme-store"));
     test.arg("-output").arg(paths::target().join("faults/output"));
     test.args(old.iter().map(|old| format!("-upgrade-from={}", old.display())));
     execute(test.arg(format!("-count={}", options.count)).arg(format!("-seed={}", options.seed)))
 }
 
-/// Builds the store of an earlier commit into the cache, unless it is there.
+/// Builds the store of an earlier commit into the cache, unless it is already cached.
 fn build_store(commit: &str) -> anyhow::Result<PathBuf> {
     let id = crate::run::output(command("git").args(["rev-parse", "--verify", &format!("{commit}^{{commit}}")]))?;
     let binary = paths::cache().join("tools").join(format!("trireme-store-{}", id.trim()));

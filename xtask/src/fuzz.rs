@@ -12,7 +12,7 @@ use crate::{
 
 const CARGO_FUZZ: &str = "0.13.1";
 /// The stack size of a service's threads, in bytes.
-const STACK: usize = 128 << 20;
+const STACK_BYTES: usize = 128 << 20;
 
 /// What to fuzz, and how long.
 #[derive(clap::Args)]
@@ -32,19 +32,19 @@ pub(crate) struct Options {
 /// # Errors
 /// The build fails, or a target fails, in which case its input is in `fuzz/artifacts`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let (program, directory) = (tools::cargo_install("cargo-fuzz", CARGO_FUZZ)?, paths::root().join("fuzz"));
+    let (cargo_fuzz, directory) = (tools::cargo_install("cargo-fuzz", CARGO_FUZZ)?, paths::root().join("fuzz"));
     // Use the same dependency versions as the services.
     fs::copy(paths::root().join("Cargo.lock"), directory.join("Cargo.lock")).context("Cargo.lock")?;
     let mut targets = options.targets.clone();
     if targets.is_empty() {
-        targets.extend(output(command(&program).arg("list"))?.lines().map(str::to_owned));
+        targets.extend(output(command(&cargo_fuzz).arg("list"))?.lines().map(str::to_owned));
     }
     for target in targets {
         let corpus = directory.join("corpus").join(&target);
         fs::create_dir_all(&corpus).with_context(|| corpus.display().to_string())?;
         let mut fuzz = command("prlimit");
         // Sanitizers need a nightly toolchain, and are for unsafe code.
-        fuzz.arg(format!("--stack={STACK}:")).arg(&program).args(["run", "--sanitizer=none"]);
+        fuzz.arg(format!("--stack={STACK_BYTES}:")).arg(&cargo_fuzz).args(["run", "--sanitizer=none"]);
         fuzz.args(options.dev.then_some("--dev")).arg("--target-dir").arg(paths::target().join("fuzz"));
         fuzz.arg(&target).arg(corpus).arg(directory.join("seeds").join(&target));
         fuzz.args(["--", "-timeout=30", "-verbosity=0", "-print_funcs=0", "-print_final_stats=1"]);

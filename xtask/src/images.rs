@@ -16,8 +16,8 @@ pub(crate) fn run() -> anyhow::Result<Vec<PathBuf>> {
         build::services(Profile::Release)?;
     }
     let trireme = newest_binary().context("the build produced no trireme binary")?;
-    let printed = output(command(trireme).args(["image", "export"]).arg(paths::target().join("images")))?;
-    Ok(printed.lines().map(PathBuf::from).collect())
+    let stdout = output(command(trireme).args(["image", "export"]).arg(paths::target().join("images")))?;
+    Ok(stdout.lines().map(PathBuf::from).collect())
 }
 
 fn newest_binary() -> Option<PathBuf> {

@@ -1,6 +1,7 @@
 //! `cargo xtask …`: every command a developer or CI runs.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints")]
 
+mod bench;
 mod build;
 mod cluster;
 mod conformance;
@@ -8,7 +9,6 @@ mod dist;
 mod docker;
 mod facts;
 mod faults;
-mod figures;
 mod fuzz;
 mod golden;
 mod host;
@@ -38,7 +38,7 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Install the missing packages and tools of a cluster and its end-to-end tests.
+    /// Install any missing packages and tools that a cluster and the end-to-end tests need.
     Setup,
     /// Build all services and the `trireme` CLI.
     Build {
@@ -65,7 +65,7 @@ enum Command {
         #[arg(required = true, trailing_var_arg = true, allow_hyphen_values = true)]
         command: Vec<String>,
     },
-    /// Run all test suites, as CI does; `--quick` needs no root, Go or Docker.
+    /// Run the test suites that CI runs; `--quick` needs no root, Go or Docker.
     Test(test::Options),
     /// Run rustfmt, clippy, dependency and license checks, ruff, mypy and actionlint.
     Lint,
@@ -89,9 +89,9 @@ enum Command {
     },
     /// Inject faults into real store processes, and check linearizability and watches (root, Go).
     Faults(faults::Options),
-    /// Replay recordings of Kubernetes and etcd and check the pass lists.
+    /// Replay cases recorded from Kubernetes and etcd; fail if one that is listed as passing differs.
     Golden(golden::Options),
-    /// Run the Kubernetes conformance tests and check the pass list.
+    /// Run the Kubernetes conformance tests; fail if one that is listed as passing fails.
     Conformance(conformance::Options),
     /// Benchmark the release build (root); `bench --help` lists the benchmarks.
     #[command(disable_help_flag = true, visible_alias = "figures")]
@@ -108,7 +108,7 @@ enum Command {
     Dist,
     /// Install from the archive and with `cargo install --git`, and run a Deployment with each (root).
     InstallTest,
-    /// Run the Dockerfile's compile stages on stand-in base images (root, Go).
+    /// Run the Dockerfile's compile stages on locally built substitutes for its base images (root, Go).
     Dockerfile,
     /// Test the release archive in an emulated VM with systemd, cgroup v2 and Docker (root, Go).
     Vm {
@@ -133,12 +133,12 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Up { arguments } => return up::run(&arguments),
         Command::Setup => setup::with_clients(),
         Command::Build { dev } => build::services(if dev { build::Profile::Dev } else { build::Profile::Release }),
-        Command::Images { compose: true } => docker::user_images(),
+        Command::Images { compose: true } => docker::build_user_images(),
         Command::Images { compose: false } => {
             images::run().map(|files| files.iter().for_each(|f| println!("{}", f.display())))
         }
-        Command::Engine { command } => docker::beside_engine(&command),
-        Command::Test(options) => test::all(&options),
+        Command::Engine { command } => docker::run_with_engine(&command),
+        Command::Test(options) => test::run_suites(&options),
         Command::Lint => test::lint(),
         Command::E2e { arguments } => test::e2e(&arguments),
         Command::DropIn { arguments } => test::drop_in(&arguments),
@@ -146,7 +146,7 @@ fn run(command: Command) -> anyhow::Result<ExitCode> {
         Command::Faults(options) => faults::run(&options),
         Command::Golden(options) => golden::run(&options),
         Command::Conformance(options) => conformance::run(&options),
-        Command::Bench { arguments } => figures::run(&arguments),
+        Command::Bench { arguments } => bench::run(&arguments),
         Command::Fuzz(options) => fuzz::run(&options),
         Command::Facts => facts::run(),
         Command::Dist => dist::archive().map(|path| println!("{}", path.display())),

@@ -8,8 +8,9 @@ use crate::{
     setup,
 };
 
-/// A node needs an address and a default route. Both ends of this link are inside the namespace, so the route leads nowhere.
-const LINKS: [&str; 6] = [
+/// A node needs an address and a default route. Both ends of this link are inside the namespace, so the route leads
+/// nowhere.
+const IP_COMMANDS: [&str; 6] = [
     "link set lo up",
     "link add eth0 type veth peer name unplugged",
     "address add 198.51.100.2/24 dev eth0",
@@ -20,16 +21,17 @@ const LINKS: [&str; 6] = [
 
 /// Installs what [`isolated`] needs.
 pub(crate) fn prepare() -> anyhow::Result<()> {
-    if host::is_root() { setup::programs(&[("ip", "iproute2")]) } else { Ok(()) }
+    if host::is_root() { setup::binaries(&[("ip", "iproute2")]) } else { Ok(()) }
 }
 
-/// Runs `work`, and every process that it starts, in a new network namespace with no route out. Download everything first.
+/// Runs `work`, and every process that it starts, in a new network namespace with no route out. Download everything
+/// first.
 ///
 /// Without the privilege to create a namespace no node can start either, and `work` uses the host's loopback interface.
 pub(crate) fn isolated<T: Send>(work: impl FnOnce() -> anyhow::Result<T> + Send) -> anyhow::Result<T> {
     let inside = || {
         if unshare().context("failed to create a network namespace")? {
-            LINKS.iter().try_for_each(|arguments| run(command("ip").args(arguments.split(' '))))?;
+            IP_COMMANDS.iter().try_for_each(|arguments| run(command("ip").args(arguments.split(' '))))?;
         }
         work()
     };

@@ -42,10 +42,10 @@ pub(crate) fn check(path: &Path, results: &Results, coverage: Coverage, update: 
         let text: String = listed.iter().flat_map(|id| [*id, "\n"]).collect();
         fs::write(path, text).with_context(|| path.display().to_string())?;
     }
-    let first = |ids: &[&str]| ids[..ids.len().min(20)].join(", ");
-    ensure!(failed.is_empty(), "{name}: {} failed: {}", failed.len(), first(&failed));
+    let preview = |ids: &[&str]| ids[..ids.len().min(20)].join(", ");
+    ensure!(failed.is_empty(), "{name}: {} failed: {}", failed.len(), preview(&failed));
     let covered = coverage == Coverage::Partial || not_run.is_empty();
-    ensure!(covered, "{name}: no result for {}: {}", not_run.len(), first(&not_run));
+    ensure!(covered, "{name}: no result for {}: {}", not_run.len(), preview(&not_run));
     Ok(())
 }
 
@@ -58,11 +58,11 @@ struct Comparison<'a> {
 
 impl<'a> Comparison<'a> {
     fn new(listed: &BTreeSet<&'a str>, results: &'a Results) -> Self {
-        let with =
+        let with_result =
             |result: Option<bool>| listed.iter().copied().filter(|id| results.get(*id).copied() == result).collect();
         let new = results.iter().filter(|(id, passed)| **passed && !listed.contains(id.as_str()));
         let new = new.map(|(id, _)| id.as_str()).collect();
-        Self { passed: with(Some(true)), failed: with(Some(false)), not_run: with(None), new }
+        Self { passed: with_result(Some(true)), failed: with_result(Some(false)), not_run: with_result(None), new }
     }
 }
 

@@ -16,7 +16,7 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
     // Do not pass on the variables that cargo sets for xtask's own package. Some build scripts (ring's) track them, and
     // would rerun whenever cargo is invoked directly.
     for (name, _) in std::env::vars_os() {
-        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|own| name.to_string_lossy().starts_with(own)) {
+        if ["CARGO_PKG_", "CARGO_MANIFEST_"].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
             command.env_remove(name);
         }
     }
@@ -27,20 +27,20 @@ pub(crate) fn command(program: impl AsRef<OsStr>) -> Command {
 
 /// Runs a command. An error includes the command line and its exit status.
 pub(crate) fn run(command: &mut Command) -> anyhow::Result<()> {
-    let shown = command_line(command);
-    let status = command.status().with_context(|| format!("cannot run {shown}"))?;
+    let cmdline = command_line(command);
+    let status = command.status().with_context(|| format!("cannot run {cmdline}"))?;
     if !status.success() {
-        bail!("{shown}: {status}");
+        bail!("{cmdline}: {status}");
     }
     Ok(())
 }
 
 /// Runs a command and returns its output.
 pub(crate) fn output(command: &mut Command) -> anyhow::Result<String> {
-    let shown = command_line(command);
-    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot run {shown}"))?;
+    let cmdline = command_line(command);
+    let output = command.stderr(Stdio::inherit()).output().with_context(|| format!("cannot run {cmdline}"))?;
     if !output.status.success() {
-        bail!("{shown}: {}", output.status);
+        bail!("{cmdline}: {}", output.status);
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -70,6 +70,6 @@ pub(crate) fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
 
 /// The binary and its arguments, without the environment.
 fn command_line(command: &Command) -> String {
-    let words = [command.get_program()].into_iter().chain(command.get_args());
-    format!("`{}`", words.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" "))
+    let args = [command.get_program()].into_iter().chain(command.get_args());
+    format!("`{}`", args.map(OsStr::to_string_lossy).collect::<Vec<_>>().join(" "))
 }

@@ -14,7 +14,7 @@ use self::{
 };
 use crate::{
     host,
-    tools::{self, GoProgram, Tool},
+    tools::{self, GoBinary, Tool},
 };
 
 /// A prerequisite is absent and cannot be installed on this host. `cargo xtask test` reports the suite as skipped.
@@ -42,20 +42,20 @@ pub(crate) fn run() -> anyhow::Result<()> {
 /// Installs what a cluster and the end-to-end tests need.
 pub(crate) fn with_clients() -> anyhow::Result<()> {
     run()?;
-    programs(requirements::TESTS)?;
+    binaries(requirements::TESTS)?;
     python()?;
     [Tool::NEXTEST, Tool::KUBECTL, Tool::HELM].iter().try_for_each(Tool::ensure)
 }
 
 /// Installs a Docker Engine, the Compose plugin and the contents of the stand-in images.
 pub(crate) fn docker() -> anyhow::Result<()> {
-    programs(requirements::DOCKER)?;
-    [tools::COMPOSE, tools::CRICTL, tools::JAEGER].iter().chain(&tools::CONTAINERD).try_for_each(GoProgram::ensure)
+    binaries(requirements::DOCKER)?;
+    [tools::COMPOSE, tools::CRICTL, tools::JAEGER].iter().chain(&tools::CONTAINERD).try_for_each(GoBinary::ensure)
 }
 
 /// Installs the package of each `(binary, Debian package)` whose binary is missing. An absolute path names any file.
-pub(crate) fn programs(programs: &[(&str, &str)]) -> anyhow::Result<()> {
-    install(&programs.iter().map(|(binary, package)| Requirement::binary(binary, package)).collect::<Vec<_>>())
+pub(crate) fn binaries(binaries: &[(&str, &str)]) -> anyhow::Result<()> {
+    install(&binaries.iter().map(|(binary, package)| Requirement::binary(binary, package)).collect::<Vec<_>>())
 }
 
 /// Installs the requirements that the host does not meet.

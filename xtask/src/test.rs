@@ -27,7 +27,7 @@ pub(crate) struct Options {
     /// Run only these suites (comma-separated).
     #[arg(long, value_name = "SUITES", value_delimiter = ',')]
     only: Vec<Suite>,
-    /// Leave these suites out (comma-separated).
+    /// Exclude these suites (comma-separated).
     #[arg(long, value_name = "SUITES", value_delimiter = ',', hide_possible_values = true)]
     exclude: Vec<Suite>,
     /// Fail if a selected suite is skipped because a prerequisite is missing.
@@ -48,7 +48,7 @@ impl Options {
 }
 
 /// Runs every selected suite, whether or not earlier ones failed.
-pub(crate) fn all(options: &Options) -> anyhow::Result<()> {
+pub(crate) fn run_suites(options: &Options) -> anyhow::Result<()> {
     setup::require_linux()?;
     let started = Instant::now();
     let (lints, tests): (Vec<_>, Vec<_>) = options.suites().into_iter().partition(|suite| Suite::LINTS.contains(suite));
@@ -71,12 +71,12 @@ pub(crate) fn all(options: &Options) -> anyhow::Result<()> {
     }
     rows.extend(unprepared);
     print!("\n{}", summary::table(&rows, started.elapsed()));
-    summary::verdict(&rows, options.no_skips)
+    summary::check(&rows, options.no_skips)
 }
 
 /// `cargo xtask lint`.
 pub(crate) fn lint() -> anyhow::Result<()> {
-    all(&Options { only: Suite::LINTS.to_vec(), ..Options::default() })
+    run_suites(&Options { only: Suite::LINTS.to_vec(), ..Options::default() })
 }
 
 /// Installs prerequisites. Returns the suites that can run, and a row for each one that cannot.
@@ -101,8 +101,8 @@ fn run_in_order(suites: &[Suite]) -> Vec<Row> {
     suites.iter().map(run).collect()
 }
 
-/// The end-to-end tests run one at a time and mostly wait. The conformance and golden suites start no node and have their own
-/// network namespaces, so they run at the same time. Every other suite has the machine to itself.
+/// The end-to-end tests run one at a time and mostly wait. The conformance and golden suites start no node and have
+/// their own network namespaces, so they run at the same time. Every other suite has the machine to itself.
 fn run_overlapped(suites: &[Suite]) -> Vec<Row> {
     let group = |members: &[Suite]| suites.iter().copied().filter(|suite| members.contains(suite)).collect::<Vec<_>>();
     let (foreground, background) = (group(&[Suite::E2e]), group(&[Suite::Golden, Suite::Conformance]));
@@ -119,7 +119,7 @@ fn run_overlapped(suites: &[Suite]) -> Vec<Row> {
 
 /// One profile and one feature set for all suites, so that everything is compiled once.
 pub(crate) fn build_tests() -> anyhow::Result<()> {
-    build::everything()?;
+    build::all_targets()?;
     // The kubelet's integration tests import these archives.
     images::run().map(drop)
 }
@@ -136,17 +136,17 @@ pub(crate) fn e2e(arguments: &[String]) -> anyhow::Result<()> {
 /// `cargo xtask drop-in`.
 pub(crate) fn drop_in(arguments: &[String]) -> anyhow::Result<()> {
     Suite::E2e.prepare()?;
-    tools::COMPONENTS.iter().try_for_each(tools::GoProgram::ensure)?;
+    tools::COMPONENTS.iter().try_for_each(tools::GoBinary::ensure)?;
     build_tests()?;
     let mut tests = nextest::select_ignored(nextest::DROP_IN);
-    tests.envs(tools::COMPONENTS.iter().map(|program| (program.variable(), program.path())));
+    tests.envs(tools::COMPONENTS.iter().map(|program| (program.env_var(), program.path())));
     netns::isolated(|| run(tests.args(arguments)))
 }
 
 /// `cargo xtask compose`.
 pub(crate) fn compose(arguments: &[String]) -> anyhow::Result<()> {
     Suite::Compose.prepare()?;
-    build::everything()?;
+    build::all_targets()?;
     nextest::compose("all()", arguments)
 }
 

@@ -14,72 +14,72 @@ use crate::{
 };
 
 /// A binary from a Go module.
-pub(crate) struct GoProgram {
+pub(crate) struct GoBinary {
     name: &'static str,
     version: &'static str,
     package: &'static str,
     /// A dependency version to exclude.
     exclude: Option<&'static str>,
     /// For Kubernetes binaries, the version of the staging modules.
-    staged: Option<&'static str>,
+    staging_version: Option<&'static str>,
 }
 
 /// The Compose plugin of the docker command.
-pub(crate) const COMPOSE: GoProgram = GoProgram {
+pub(crate) const COMPOSE: GoBinary = GoBinary {
     exclude: Some("github.com/davecgh/go-spew v1.1.2-0.20180830191138-d8f796af33cc"),
-    ..GoProgram::new("docker-compose", "v2.40.3", "github.com/docker/compose/v2/cmd")
+    ..GoBinary::new("docker-compose", "v2.40.3", "github.com/docker/compose/v2/cmd")
 };
 /// containerd, its runc shim and its CLI, for the node image.
-pub(crate) const CONTAINERD: [GoProgram; 3] = [
-    GoProgram::new("containerd", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/containerd"),
-    GoProgram::new(
+pub(crate) const CONTAINERD: [GoBinary; 3] = [
+    GoBinary::new("containerd", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/containerd"),
+    GoBinary::new(
         "containerd-shim-runc-v2",
         CONTAINERD_VERSION,
         "github.com/containerd/containerd/v2/cmd/containerd-shim-runc-v2",
     ),
-    GoProgram::new("ctr", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/ctr"),
+    GoBinary::new("ctr", CONTAINERD_VERSION, "github.com/containerd/containerd/v2/cmd/ctr"),
 ];
 const CONTAINERD_VERSION: &str = "v2.4.2";
 /// The CLI for inspecting a container runtime.
-pub(crate) const CRICTL: GoProgram = GoProgram::new("crictl", "v1.37.0", "sigs.k8s.io/cri-tools/cmd/crictl");
+pub(crate) const CRICTL: GoBinary = GoBinary::new("crictl", "v1.37.0", "sigs.k8s.io/cri-tools/cmd/crictl");
 /// Stores and serves traces. The module includes the API but not the UI.
-pub(crate) const JAEGER: GoProgram = GoProgram::new("jaeger", "v1.76.0", "github.com/jaegertracing/jaeger/cmd/jaeger");
+pub(crate) const JAEGER: GoBinary = GoBinary::new("jaeger", "v1.76.0", "github.com/jaegertracing/jaeger/cmd/jaeger");
 /// The baseline for benchmarks of Trireme's store.
-pub(crate) const ETCD: GoProgram = GoProgram::new("etcd", "v3.7.3", "go.etcd.io/etcd/server/v3");
+pub(crate) const ETCD: GoBinary = GoBinary::new("etcd", "v3.7.3", "go.etcd.io/etcd/server/v3");
 /// The baseline for benchmarks of Trireme's API server.
-pub(crate) const KUBE_APISERVER: GoProgram =
-    GoProgram::of_kubernetes("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver");
+pub(crate) const KUBE_APISERVER: GoBinary =
+    GoBinary::kubernetes("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver");
 /// etcd's own load generator.
-pub(crate) const ETCD_BENCHMARK: GoProgram =
-    GoProgram::new("etcd-benchmark", "v3.7.3", "go.etcd.io/etcd/v3/tools/benchmark");
+pub(crate) const ETCD_BENCHMARK: GoBinary =
+    GoBinary::new("etcd-benchmark", "v3.7.3", "go.etcd.io/etcd/v3/tools/benchmark");
 /// The baseline for benchmarks of Trireme's controllers.
-pub(crate) const KUBE_CONTROLLER_MANAGER: GoProgram =
-    GoProgram::of_kubernetes("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager");
+pub(crate) const KUBE_CONTROLLER_MANAGER: GoBinary =
+    GoBinary::kubernetes("kube-controller-manager", "k8s.io/kubernetes/cmd/kube-controller-manager");
 /// The baseline for benchmarks of Trireme's scheduler.
-pub(crate) const KUBE_SCHEDULER: GoProgram =
-    GoProgram::of_kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler");
+pub(crate) const KUBE_SCHEDULER: GoBinary =
+    GoBinary::kubernetes("kube-scheduler", "k8s.io/kubernetes/cmd/kube-scheduler");
 /// The baseline for benchmarks of Trireme's proxy.
-pub(crate) const KUBE_PROXY: GoProgram = GoProgram::of_kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
+pub(crate) const KUBE_PROXY: GoBinary = GoBinary::kubernetes("kube-proxy", "k8s.io/kubernetes/cmd/kube-proxy");
 /// Upstream components that must work in place of Trireme's own, or as a client of its store.
-pub(crate) const COMPONENTS: [GoProgram; 5] = [
-    GoProgram::new("etcdctl", "v3.7.3", "go.etcd.io/etcd/etcdctl/v3"),
+pub(crate) const COMPONENTS: [GoBinary; 5] = [
+    GoBinary::new("etcdctl", "v3.7.3", "go.etcd.io/etcd/etcdctl/v3"),
     KUBE_APISERVER,
     KUBE_CONTROLLER_MANAGER,
     KUBE_SCHEDULER,
-    GoProgram::of_kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
+    GoBinary::kubernetes("kubelet", "k8s.io/kubernetes/cmd/kubelet"),
 ];
 
-impl GoProgram {
+impl GoBinary {
     const fn new(name: &'static str, version: &'static str, package: &'static str) -> Self {
-        Self { name, version, package, exclude: None, staged: None }
+        Self { name, version, package, exclude: None, staging_version: None }
     }
 
-    const fn of_kubernetes(name: &'static str, package: &'static str) -> Self {
-        Self { name, version: "v1.37.2", package, exclude: None, staged: Some("v0.37.2") }
+    const fn kubernetes(name: &'static str, package: &'static str) -> Self {
+        Self { name, version: "v1.37.2", package, exclude: None, staging_version: Some("v0.37.2") }
     }
 
     /// The environment variable that passes its path to tests, such as `KUBE_SCHEDULER`.
-    pub(crate) fn variable(&self) -> String {
+    pub(crate) fn env_var(&self) -> String {
         self.name.to_uppercase().replace('-', "_")
     }
 
@@ -97,8 +97,8 @@ impl GoProgram {
     /// # Errors
     /// Go is not installed, or the build fails.
     pub(crate) fn ensure(&self) -> anyhow::Result<()> {
-        let (directory, program) = (self.directory(), self.path());
-        if program.exists() {
+        let (directory, binary) = (self.directory(), self.path());
+        if binary.exists() {
             return Ok(());
         }
         require_go(self.name)?;
@@ -106,7 +106,7 @@ impl GoProgram {
         // Use a temporary module, because `go install` cannot build a module with `replace` directives.
         let module = tempfile::tempdir()?;
         let exclude = self.exclude.map(|version| format!("exclude {version}\n")).unwrap_or_default();
-        let replaced = self.staged.map(replacements).transpose()?.unwrap_or_default();
+        let replaced = self.staging_version.map(replacements).transpose()?.unwrap_or_default();
         fs::write(module.path().join("go.mod"), format!("module tools\n\ngo 1.26\n\n{exclude}{replaced}"))?;
         let go = || {
             let mut go = command("nice");
@@ -116,11 +116,11 @@ impl GoProgram {
         };
         execute(go().args(["get", "-tool", &format!("{}@{}", self.package, self.version)]))?;
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
-        let new = program.with_extension("new");
-        let stamp = self.staged.map(|_| kubernetes_version_flags(self.version));
+        let temporary = binary.with_extension("new");
+        let stamp = self.staging_version.map(|_| kubernetes_version_flags(self.version));
         let flags = format!("-ldflags=-s -w{}", stamp.unwrap_or_default());
-        execute(go().args(["build", "-trimpath", &flags, "-o"]).arg(&new).arg(self.package))?;
-        fs::rename(&new, &program).with_context(|| program.display().to_string())
+        execute(go().args(["build", "-trimpath", &flags, "-o"]).arg(&temporary).arg(self.package))?;
+        fs::rename(&temporary, &binary).with_context(|| binary.display().to_string())
     }
 }
 
@@ -129,7 +129,7 @@ pub(crate) fn require_go(to_build: &str) -> anyhow::Result<()> {
     setup::require(host::find("go").is_some(), &format!("needs Go 1.26 or newer to build {to_build}"))
 }
 
-/// Kubernetes binaries learn their version only from the linker.
+/// Linker flags that set the version of a Kubernetes binary, which has no other source for it.
 fn kubernetes_version_flags(version: &str) -> String {
     let values = [version].into_iter().chain(version.trim_start_matches('v').split('.'));
     let variables = ["gitVersion", "gitMajor", "gitMinor"].into_iter().zip(values);
@@ -137,17 +137,17 @@ fn kubernetes_version_flags(version: &str) -> String {
 }
 
 /// The go.mod directives that replace Kubernetes' staging directories with the published modules.
-fn replacements(staged: &str) -> anyhow::Result<String> {
+fn replacements(staging_version: &str) -> anyhow::Result<String> {
     let module = format!("k8s.io/kubernetes@{}", KUBE_APISERVER.version);
     // Run outside this repository, so that no go.mod is required.
     let download = output(command("go").args(["mod", "download", "-json", &module]).current_dir(std::env::temp_dir()))?;
     let download: serde_json::Value = serde_json::from_str(&download).context("go mod download")?;
-    let file = download["GoMod"].as_str().context("go mod download names no go.mod")?;
-    Ok(from_modules(&fs::read_to_string(file).with_context(|| file.to_owned())?, staged))
+    let file = download["GoMod"].as_str().context("go mod download returned no go.mod path")?;
+    Ok(replace_with_versions(&fs::read_to_string(file).with_context(|| file.to_owned())?, staging_version))
 }
 
-/// Rewrites each `MODULE => ./FOLDER` of a go.mod with a version in place of the directory.
-fn from_modules(upstream_mod: &str, version: &str) -> String {
+/// Rewrites each `MODULE => ./DIRECTORY` of a go.mod with a version in place of the directory.
+fn replace_with_versions(upstream_mod: &str, version: &str) -> String {
     let directories =
         upstream_mod.lines().filter_map(|line| line.trim().trim_start_matches("replace ").split_once(" => ./"));
     directories.map(|(module, _)| format!("replace {module} => {module} {version}\n")).collect()
@@ -155,14 +155,14 @@ fn from_modules(upstream_mod: &str, version: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::from_modules;
+    use super::replace_with_versions;
 
     #[test]
-    fn folders_become_modules() {
+    fn local_replacements_become_module_versions() {
         let upstream_mod = "module k8s.io/kubernetes\n\nrequire k8s.io/api v0.0.0\n\nreplace (\n\tk8s.io/api => ./staging/src/k8s.io/api\n\
             \tk8s.io/kms => ./staging/src/k8s.io/kms\n\texample.com/a => example.com/b v1.0.0\n)\n\nreplace k8s.io/x => ./x\n";
         let expected = "replace k8s.io/api => k8s.io/api v0.37.2\nreplace k8s.io/kms => k8s.io/kms v0.37.2\n\
             replace k8s.io/x => k8s.io/x v0.37.2\n";
-        assert_eq!(from_modules(upstream_mod, "v0.37.2"), expected);
+        assert_eq!(replace_with_versions(upstream_mod, "v0.37.2"), expected);
     }
 }

@@ -35,11 +35,11 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<ExitCode> {
     if no_build.is_empty() {
         // The control plane alone needs no system packages, and therefore no root.
         if selection.has_nodes() {
-            setup::install(&requirements::for_parts(&selection.only))?;
+            setup::install(&requirements::for_components(&selection.only))?;
         }
         build::services(Profile::Release)?;
     } else if !trireme.is_file() {
-        bail!("nothing is built yet: leave out --no-build");
+        bail!("nothing is built yet: run without --no-build");
     }
     let exit_code = exit_code(command(&trireme).arg("up").args(arguments))?;
     if exit_code == ExitCode::SUCCESS && host::find("kubectl").is_none() {
@@ -75,10 +75,10 @@ struct Selection<'a> {
 impl<'a> Selection<'a> {
     fn parse(arguments: &'a [String]) -> Self {
         let mut selection = Self::default();
-        let mut words = arguments.iter().map(String::as_str);
-        while let Some(word) = words.next() {
-            let (option, inline) = word.split_once('=').map_or((word, None), |(option, value)| (option, Some(value)));
-            let mut value = || inline.or_else(|| words.next()).unwrap_or_default();
+        let mut args = arguments.iter().map(String::as_str);
+        while let Some(arg) = args.next() {
+            let (option, inline) = arg.split_once('=').map_or((arg, None), |(option, value)| (option, Some(value)));
+            let mut value = || inline.or_else(|| args.next()).unwrap_or_default();
             match option {
                 "--only" => selection.only.extend(value().split(',')),
                 "--nodes" => selection.zero_nodes = value().parse() == Ok(0_u8),
@@ -90,7 +90,8 @@ impl<'a> Selection<'a> {
 
     fn has_nodes(&self) -> bool {
         !self.zero_nodes
-            && (self.only.is_empty() || self.only.iter().any(|part| requirements::NODE_PARTS.contains(part)))
+            && (self.only.is_empty()
+                || self.only.iter().any(|component| requirements::NODE_COMPONENTS.contains(component)))
     }
 }
 
@@ -99,8 +100,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_needs_root_is_told_from_the_arguments() {
-        let has =
+    fn detects_nodes_from_the_arguments() {
+        let has_nodes =
             |line: &str| Selection::parse(&line.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).has_nodes();
         for line in [
             "",
@@ -110,17 +111,17 @@ mod tests {
             "--api-port 0",
             "--only store --only=dns,proxy",
         ] {
-            assert!(has(line), "{line}");
+            assert!(has_nodes(line), "{line}");
         }
         for line in
             ["--nodes 0", "--no-build --nodes=0", "--only store,apiserver", "--only=store", "--only kubelet --nodes 0"]
         {
-            assert!(!has(line), "{line}");
+            assert!(!has_nodes(line), "{line}");
         }
     }
 
     #[test]
-    fn the_exit_code_is_handed_on() {
+    fn propagates_the_exit_code() {
         for (script, code) in
             [("exit 0", ExitCode::SUCCESS), ("exit 7", ExitCode::from(7)), ("kill -9 $$", ExitCode::FAILURE)]
         {

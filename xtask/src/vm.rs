@@ -8,7 +8,7 @@ use crate::{
 
 /// Runs the test, or with arguments a command of `tests/vm/machine.sh`.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
-    setup::programs(&[
+    setup::binaries(&[
         ("mmdebstrap", "mmdebstrap"),
         ("mkfs.ext4", "e2fsprogs"),
         ("qemu-system-x86_64", "qemu-system-x86"),

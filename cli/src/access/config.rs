@@ -15,7 +15,7 @@ use super::kubeconfig::{Kubeconfig, Section};
 use super::options::Access;
 use super::proxy::Proxy;
 
-/// Where a Pod finds its credentials.
+/// The directory where a Pod's service account credentials are mounted.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// The kubeconfig entries in use.
@@ -30,7 +30,7 @@ pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Pr
     let Selection { cluster, user, namespace } = select(&Kubeconfig::load(flags.kubeconfig.as_deref())?, flags)?;
     let server = flags.server.as_ref().map(Uri::to_string).or(cluster.text("server")?);
     let mut config = kube::Config::new(server_url(&server.context("the cluster has no server")?)?);
-    if let Some(namespace) = given(flags.namespace.as_deref()).or(namespace) {
+    if let Some(namespace) = non_empty(flags.namespace.as_deref()).or(namespace) {
         config.default_namespace = namespace;
     }
     let is_tls = config.cluster_url.scheme_str() == Some("https");
@@ -44,7 +44,7 @@ pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Pr
         // Keeps kube from requiring the system's CA bundle.
         config.root_cert = Some(Vec::new());
     }
-    let credentials = match given(flags.token.as_deref()) {
+    let credentials = match non_empty(flags.token.as_deref()) {
         Some(token) => Credentials { token: Some(token), ..Credentials::default() },
         None if is_tls => Credentials::load(&user, &cluster)?,
         // Like kubectl, never send a kubeconfig's credentials unencrypted.
@@ -52,31 +52,31 @@ pub(super) fn resolve(flags: &Access) -> anyhow::Result<(kube::Config, Option<Pr
     };
     config.auth_info = credentials.into_auth_info()?;
     impersonate(&mut config.auth_info, &user, flags)?;
-    let proxy = Proxy::select(cluster.text("proxy-url")?, &config.cluster_url, variable)?;
+    let proxy = Proxy::select(cluster.text("proxy-url")?, &config.cluster_url, env_var)?;
     Ok((config, proxy))
 }
 
 /// An empty flag counts as absent.
-fn given(flag: Option<&str>) -> Option<String> {
+fn non_empty(flag: Option<&str>) -> Option<String> {
     flag.filter(|value| !value.is_empty()).map(str::to_owned)
 }
 
-fn variable(name: &str) -> Option<String> {
-    given(std::env::var(name).ok().as_deref())
+fn env_var(name: &str) -> Option<String> {
+    non_empty(std::env::var(name).ok().as_deref())
 }
 
 fn select(file: &Kubeconfig, flags: &Access) -> anyhow::Result<Selection> {
     let required = |kind: &str, entries: &HashMap<String, Section>, name: &str| {
         entries.get(name).cloned().with_context(|| format!("{kind} {name:?} does not exist"))
     };
-    let context = given(flags.context.as_deref()).or_else(|| file.current_context.clone());
+    let context = non_empty(flags.context.as_deref()).or_else(|| file.current_context.clone());
     let context = context.map(|name| required("context", &file.contexts, &name)).transpose()?.unwrap_or_default();
     let namespace = context.text("namespace")?;
-    let user = match given(flags.user.as_deref()) {
+    let user = match non_empty(flags.user.as_deref()) {
         Some(name) => Some(required("user", &file.users, &name)?),
         None => file.users.get(&context.text("user")?.unwrap_or_default()).cloned(),
     };
-    let cluster = match (given(flags.cluster.as_deref()), context.text("cluster")?) {
+    let cluster = match (non_empty(flags.cluster.as_deref()), context.text("cluster")?) {
         (Some(name), _) => required("cluster", &file.clusters, &name)?,
         (None, name) if flags.server.is_some() => {
             file.clusters.get(&name.unwrap_or_default()).cloned().unwrap_or_default()
@@ -87,19 +87,19 @@ fn select(file: &Kubeconfig, flags: &Access) -> anyhow::Result<Selection> {
     Ok(Selection { cluster, user: user.unwrap_or_default(), namespace })
 }
 
-/// Without a configured cluster, a Pod uses its own.
+/// Falls back to the in-cluster configuration when no cluster is configured.
 fn in_cluster(user: Option<Section>, namespace: Option<String>) -> anyhow::Result<Selection> {
-    let (host, port) = variable("KUBERNETES_SERVICE_HOST")
-        .zip(variable("KUBERNETES_SERVICE_PORT"))
+    let (host, port) = env_var("KUBERNETES_SERVICE_HOST")
+        .zip(env_var("KUBERNETES_SERVICE_PORT"))
         .context("no cluster is selected; set KUBECONFIG to an existing file (`trireme up` writes .trireme/kubeconfig), or use --kubeconfig or --context")?;
     let host = if host.contains(':') { format!("[{host}]") } else { host };
     let directory = Path::new(SERVICE_ACCOUNT);
     let cluster = json!({"server": format!("https://{host}:{port}"), "certificate-authority": "ca.crt"});
-    let mounted = || given(std::fs::read_to_string(directory.join("namespace")).ok().as_deref().map(str::trim));
+    let mounted = || non_empty(std::fs::read_to_string(directory.join("namespace")).ok().as_deref().map(str::trim));
     Ok(Selection {
         cluster: Section::new(cluster, directory)?,
         user: user.map_or_else(|| Section::new(json!({"tokenFile": "token"}), directory), Ok)?,
-        namespace: namespace.or_else(|| variable("POD_NAMESPACE")).or_else(mounted),
+        namespace: namespace.or_else(|| env_var("POD_NAMESPACE")).or_else(mounted),
     })
 }
 
@@ -121,7 +121,7 @@ fn certificates(pem: &[u8]) -> anyhow::Result<Vec<Vec<u8>>> {
 
 fn impersonate(auth: &mut AuthInfo, user: &Section, flags: &Access) -> anyhow::Result<()> {
     let groups = [flags.impersonate_groups.clone(), user.get("as-groups")?.unwrap_or_default()];
-    auth.impersonate = given(flags.impersonate.as_deref()).or(user.text("as")?);
+    auth.impersonate = non_empty(flags.impersonate.as_deref()).or(user.text("as")?);
     auth.impersonate_groups = groups.into_iter().find(|groups| !groups.is_empty());
     auth.impersonate_uid = user.text("as-uid")?;
     auth.impersonate_user_extra = user.get::<HashMap<_, _>>("as-user-extra")?.filter(|extra| !extra.is_empty());

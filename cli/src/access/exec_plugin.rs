@@ -29,7 +29,7 @@ pub(super) fn run(plugin: &Section, cluster: &Section) -> anyhow::Result<Credent
     let (name, path) = plugin.text("command")?.zip(plugin.path("command")?).context("command is not set")?;
     let mut command = if name.contains('/') { Command::new(path) } else { Command::new(&name) };
     command.args(plugin.get::<Vec<String>>("args")?.unwrap_or_default());
-    for (variable, entry) in plugin.named("env")? {
+    for (variable, entry) in plugin.named_entries("env")? {
         command.env(variable, entry.text("value")?.unwrap_or_default());
     }
     command.env("KUBERNETES_EXEC_INFO", request.to_string()).stderr(Stdio::inherit());
@@ -60,7 +60,7 @@ fn cluster_info(cluster: &Section) -> anyhow::Result<Value> {
     if let Some(pem) = cluster.data("certificate-authority")? {
         info["certificate-authority-data"] = STANDARD.encode(pem).into();
     }
-    if let Some((_, entry)) = cluster.named("extensions")?.iter().find(|(name, _)| name == EXTENSION) {
+    if let Some((_, entry)) = cluster.named_entries("extensions")?.iter().find(|(name, _)| name == EXTENSION) {
         info["config"] = entry.get("extension")?.unwrap_or_default();
     }
     Ok(info)

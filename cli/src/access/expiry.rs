@@ -9,19 +9,19 @@ use x509_parser::pem::Pem;
 
 /// The credential that has expired, and when.
 pub(super) fn expired(user: &AuthInfo, now: Timestamp) -> Option<(String, Timestamp)> {
-    let expiries = [("client certificate", certificate(user)), ("token", token(user))];
+    let expiries = [("client certificate", certificate_expiry(user)), ("token", token_expiry(user))];
     expiries.into_iter().find_map(|(credential, at)| Some((credential.to_owned(), at.filter(|at| *at < now)?)))
 }
 
 /// The client certificate's expiry.
-fn certificate(user: &AuthInfo) -> Option<Timestamp> {
+fn certificate_expiry(user: &AuthInfo) -> Option<Timestamp> {
     let pem = STANDARD.decode(user.client_certificate_data.as_ref()?).ok()?;
     let pem = Pem::iter_from_buffer(&pem).next()?.ok()?;
     Timestamp::from_second(pem.parse_x509().ok()?.validity().not_after.timestamp()).ok()
 }
 
 /// The token's expiry, if it is a JWT. The token is not verified; the API server does that.
-fn token(user: &AuthInfo) -> Option<Timestamp> {
+fn token_expiry(user: &AuthInfo) -> Option<Timestamp> {
     // The type hides the token, so that it is not printed by accident.
     let token = serde_json::to_value(user).ok()?["token"].as_str()?.to_owned();
     let payload = URL_SAFE_NO_PAD.decode(token.trim().split('.').nth(1)?).ok()?;
@@ -37,9 +37,9 @@ mod tests {
     fn an_expired_token_is_reported() {
         let payload = URL_SAFE_NO_PAD.encode(br#"{"exp":1767225600}"#);
         let user: AuthInfo = serde_json::from_value(serde_json::json!({"token": format!("e30.{payload}.x")})).unwrap();
-        let end = Timestamp::from_second(1_767_225_600).unwrap();
+        let expires_at = Timestamp::from_second(1_767_225_600).unwrap();
         let second = jiff::SignedDuration::from_secs(1);
-        assert_eq!(expired(&user, end.checked_add(second).unwrap()), Some(("token".to_owned(), end)));
-        assert_eq!(expired(&user, end.checked_sub(second).unwrap()), None);
+        assert_eq!(expired(&user, expires_at.checked_add(second).unwrap()), Some(("token".to_owned(), expires_at)));
+        assert_eq!(expired(&user, expires_at.checked_sub(second).unwrap()), None);
     }
 }

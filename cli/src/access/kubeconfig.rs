@@ -1,7 +1,7 @@
 //! Loads and merges kubeconfig files by kubectl's rules.
 //!
-//! kube's own loader rejects files that kubectl accepts and quotes the file in errors. Here a field is decoded only when
-//! it is used, and errors name fields, never their values.
+//! kube's own loader rejects files that kubectl accepts and quotes the file in errors. Here a field is decoded only
+//! when it is used, and errors name fields, never their values.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -52,7 +52,7 @@ impl Section {
     }
 
     /// The entries of a list, each with its `name` field.
-    pub(super) fn named(&self, key: &str) -> anyhow::Result<Vec<(String, Self)>> {
+    pub(super) fn named_entries(&self, key: &str) -> anyhow::Result<Vec<(String, Self)>> {
         let entries = self.get::<Vec<Value>>(key)?.into_iter().flatten().map(|entry| {
             let entry = Self::new(entry, &self.directory)?;
             Ok((entry.text("name")?.unwrap_or_default(), entry))
@@ -113,7 +113,7 @@ impl Kubeconfig {
             [("context", &mut self.contexts), ("cluster", &mut self.clusters), ("user", &mut self.users)]
         {
             let mut defined = HashMap::new();
-            for (name, entry) in file.named(&format!("{key}s"))? {
+            for (name, entry) in file.named_entries(&format!("{key}s"))? {
                 ensure!(!defined.contains_key(&name), "{key} {name:?} is defined twice");
                 defined.insert(name, entry.section(key)?.unwrap_or_default());
             }

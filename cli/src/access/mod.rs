@@ -3,10 +3,10 @@
 //! `why` and `trace` work against any cluster, and show only what their caller may read.
 
 mod config;
+mod connect_error;
 mod credentials;
 mod exec_plugin;
 mod expiry;
-mod faults;
 mod kubeconfig;
 mod options;
 mod proxy;
@@ -41,14 +41,14 @@ pub(crate) struct Api {
 }
 
 /// A successful response.
-pub(crate) struct Reply {
+pub(crate) struct Response {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Value,
 }
 
-/// A body to send.
-pub(crate) struct Content {
-    pub(crate) kind: &'static str,
+/// A request body and its content type.
+pub(crate) struct RequestBody {
+    pub(crate) content_type: &'static str,
     pub(crate) body: Vec<u8>,
 }
 
@@ -65,7 +65,8 @@ impl Api {
         let resolved =
             tokio::task::spawn_blocking(move || config::resolve(&flags)).await.unwrap_or_else(|e| Err(e.into()));
         let (config, proxy) = resolved.map_err(|e| Outcome::Unusable(format!("{e:#}")))?;
-        let client = transport::client(&config, proxy).map_err(|e| Outcome::Unusable(faults::error_chain(&e)))?;
+        let client =
+            transport::client(&config, proxy).map_err(|e| Outcome::Unusable(connect_error::error_chain(&e)))?;
         let expired = expiry::expired(&config.auth_info, Timestamp::now());
         let namespace = config.default_namespace;
         Ok(Self { client, server: config.cluster_url, namespace, expired })
@@ -75,7 +76,7 @@ impl Api {
     ///
     /// # Errors
     /// The request was rejected or got no response.
-    pub(crate) async fn get(&self, path: &str) -> Result<Reply, Outcome> {
+    pub(crate) async fn get(&self, path: &str) -> Result<Response, Outcome> {
         self.call(Method::GET, path, "application/json", None).await
     }
 
@@ -88,12 +89,12 @@ impl Api {
         method: Method,
         path: &str,
         accept: &str,
-        content: Option<Content>,
-    ) -> Result<Reply, Outcome> {
+        content: Option<RequestBody>,
+    ) -> Result<Response, Outcome> {
         let (code, headers, body) = self.send(method, path, accept, content).await?;
         let value: Option<Value> = serde_json::from_slice(&body).ok();
         match value {
-            Some(body) if (200..300).contains(&code) => Ok(Reply { headers, body }),
+            Some(body) if (200..300).contains(&code) => Ok(Response { headers, body }),
             value => Err(classify_response(code, value, &body)),
         }
     }
@@ -112,25 +113,25 @@ impl Api {
         method: Method,
         path: &str,
         accept: &str,
-        content: Option<Content>,
+        content: Option<RequestBody>,
     ) -> Result<(u16, HeaderMap, Vec<u8>), Outcome> {
         let mut request = Request::builder().method(method).uri(path).header(header::ACCEPT, accept);
         let body = match content {
             Some(content) => {
-                request = request.header(header::CONTENT_TYPE, content.kind);
+                request = request.header(header::CONTENT_TYPE, content.content_type);
                 Body::from(content.body)
             }
             None => Body::empty(),
         };
         let request = request.body(body).map_err(|e| Outcome::Unusable(e.to_string()))?;
         let exchange = async {
-            let response = self.client.send(request).await.map_err(|e| faults::classify(&e))?;
+            let response = self.client.send(request).await.map_err(|e| connect_error::classify(&e))?;
             let (head, body) = response.into_parts();
-            let body = body.collect().await.map_err(|e| faults::classify(&e))?.to_bytes();
+            let body = body.collect().await.map_err(|e| connect_error::classify(&e))?.to_bytes();
             Ok((head.status.as_u16(), head.headers, body.to_vec()))
         };
         match tokio::time::timeout(TIMEOUT, exchange).await {
-            Ok(received) => received,
+            Ok(result) => result,
             Err(_) => Err(Outcome::Silence(format!("no response within {} s", TIMEOUT.as_secs()))),
         }
     }

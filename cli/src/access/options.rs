@@ -1,4 +1,4 @@
-//! The connection flags that kubectl has.
+//! The connection flags, named as in kubectl.
 
 use std::path::PathBuf;
 

@@ -20,7 +20,7 @@ pub(crate) struct Resource {
     pub(crate) kind: String,
     pub(crate) namespaced: bool,
     singular: String,
-    short: Vec<String>,
+    short_name: Vec<String>,
 }
 
 /// All resources, in the API server's order.
@@ -29,12 +29,12 @@ pub(crate) struct Resources(Vec<Resource>);
 
 /// Escapes text for use in a URL.
 pub(crate) fn escape(text: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
-    text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
+    let is_unreserved = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
+    text.bytes().map(|b| if is_unreserved(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
 }
 
 impl Resource {
-    /// `deployments.apps`.
+    /// The qualified name, such as `deployments.apps`.
     pub(crate) fn name(&self) -> String {
         if self.group.is_empty() { self.plural.clone() } else { format!("{}.{}", self.plural, self.group) }
     }
@@ -49,12 +49,13 @@ impl Resource {
         if name.is_empty() { path } else { format!("{path}/{}", escape(name)) }
     }
 
-    fn has_name(&self, word: &str) -> bool {
-        let word = word.to_lowercase();
-        let (name, group) = word.split_once('.').unwrap_or((&word, ""));
+    fn has_name(&self, query: &str) -> bool {
+        let query = query.to_lowercase();
+        let (name, group) = query.split_once('.').unwrap_or((&query, ""));
         let group = group.strip_prefix(&format!("{}.", self.version)).unwrap_or(group);
-        let named = name == self.plural || name == self.singular || self.short.iter().any(|short| short == name);
-        (named || name == self.kind.to_lowercase()) && self.group.starts_with(group)
+        let is_match =
+            name == self.plural || name == self.singular || self.short_name.iter().any(|short_name| short_name == name);
+        (is_match || name == self.kind.to_lowercase()) && self.group.starts_with(group)
     }
 }
 
@@ -66,46 +67,46 @@ impl Resources {
     pub(crate) async fn read(api: &Api) -> Result<Self, Outcome> {
         let (core, groups) =
             tokio::join!(api.call(Method::GET, "/api", ACCEPT, None), api.call(Method::GET, "/apis", ACCEPT, None));
-        let mut all = Vec::new();
+        let mut resources = Vec::new();
         for list in [core?.body, groups?.body] {
             if list["kind"] != "APIGroupDiscoveryList" {
                 return Err(Outcome::Stranger(format!("discovery returned a {}", list["kind"])));
             }
-            all.extend(list["items"].as_array().into_iter().flatten().flat_map(of_group));
+            resources.extend(list["items"].as_array().into_iter().flatten().flat_map(group_resources));
         }
-        Ok(Self(all))
+        Ok(Self(resources))
     }
 
     /// Resolves a resource name given by the user.
-    pub(crate) fn called(&self, word: &str) -> Option<&Resource> {
-        self.0.iter().find(|resource| resource.has_name(word))
+    pub(crate) fn by_name(&self, query: &str) -> Option<&Resource> {
+        self.0.iter().find(|resource| resource.has_name(query))
     }
 
     /// The resource of a manifest's `apiVersion` and `kind`.
-    pub(crate) fn of(&self, api_version: &str, kind: &str) -> Option<&Resource> {
+    pub(crate) fn by_kind(&self, api_version: &str, kind: &str) -> Option<&Resource> {
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         self.0.iter().find(|r| r.group == group && r.version == version && r.kind == kind)
     }
 }
 
 /// The preferred version comes first, so the first resource with a name wins.
-fn of_group(group: &Value) -> Vec<Resource> {
+fn group_resources(group: &Value) -> Vec<Resource> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-    let mut all = Vec::new();
+    let mut resources = Vec::new();
     for version in group["versions"].as_array().into_iter().flatten() {
         for resource in version["resources"].as_array().into_iter().flatten() {
-            all.push(Resource {
+            resources.push(Resource {
                 group: text(&group["metadata"]["name"]),
                 version: text(&version["version"]),
                 plural: text(&resource["resource"]),
                 kind: text(&resource["responseKind"]["kind"]),
                 namespaced: resource["scope"] == "Namespaced",
                 singular: text(&resource["singularResource"]),
-                short: resource["shortNames"].as_array().into_iter().flatten().map(text).collect(),
+                short_name: resource["shortNames"].as_array().into_iter().flatten().map(text).collect(),
             });
         }
     }
-    all
+    resources
 }
 
 #[cfg(test)]
@@ -118,13 +119,13 @@ mod tests {
             "resource": "deployments", "responseKind": {"kind": "Deployment"}, "scope": "Namespaced",
             "singularResource": "deployment", "shortNames": ["deploy"],
         }]}]});
-        let all = Resources(of_group(&group));
-        for word in ["deploy", "deployment", "deployments", "Deployment", "deployments.apps", "deployment.v1.apps"] {
-            assert!(all.called(word).is_some(), "{word}");
+        let resources = Resources(group_resources(&group));
+        for query in ["deploy", "deployment", "deployments", "Deployment", "deployments.apps", "deployment.v1.apps"] {
+            assert!(resources.by_name(query).is_some(), "{query}");
         }
-        let found = all.of("apps/v1", "Deployment").unwrap();
+        let found = resources.by_kind("apps/v1", "Deployment").unwrap();
         assert_eq!(found.path("default", "web"), "/apis/apps/v1/namespaces/default/deployments/web");
         assert_eq!(found.path("a b", "x?y"), "/apis/apps/v1/namespaces/a%20b/deployments/x%3Fy");
-        assert_eq!(all.called("pods"), None);
+        assert_eq!(resources.by_name("pods"), None);
     }
 }

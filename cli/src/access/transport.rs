@@ -11,7 +11,7 @@ use kube::client::{Body, ConfigExt as _};
 use tokio::net::TcpStream;
 use tower::{BoxError, ServiceBuilder, ServiceExt as _};
 
-use super::faults;
+use super::connect_error;
 use super::proxy::Proxy;
 
 /// A client for `config` that connects through `proxy`, if there is one.
@@ -30,19 +30,19 @@ pub(super) fn client(config: &kube::Config, proxy: Option<Proxy>) -> kube::Resul
 async fn connect(server: Uri, proxy: Option<Proxy>) -> Result<TokioIo<TcpStream>, BoxError> {
     let mut tcp = HttpConnector::new();
     tcp.enforce_http(false);
-    let Some(Proxy { url, is_socks, login }) = proxy else { return Ok(tcp.oneshot(server).await?) };
-    let connected = if is_socks {
+    let Some(Proxy { url, is_socks, credentials }) = proxy else { return Ok(tcp.oneshot(server).await?) };
+    let result = if is_socks {
         let mut socks = SocksV5::new(url.clone(), tcp);
-        if let Some((user, password)) = login {
+        if let Some((user, password)) = credentials {
             socks = socks.with_auth(user, password);
         }
-        socks.oneshot(server).await.map_err(|error| faults::error_chain(&error))
+        socks.oneshot(server).await.map_err(|error| connect_error::error_chain(&error))
     } else {
         let mut tunnel = Tunnel::new(url.clone(), tcp);
-        if let Some((user, password)) = login {
+        if let Some((user, password)) = credentials {
             tunnel = tunnel.with_auth(format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))).parse()?);
         }
-        tunnel.oneshot(server).await.map_err(|error| faults::error_chain(&error))
+        tunnel.oneshot(server).await.map_err(|error| connect_error::error_chain(&error))
     };
-    connected.map_err(|error| format!("proxy {}: {error}", url.host().unwrap_or_default()).into())
+    result.map_err(|error| format!("proxy {}: {error}", url.host().unwrap_or_default()).into())
 }

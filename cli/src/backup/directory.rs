@@ -6,14 +6,14 @@ use jiff::{Timestamp, civil::DateTime};
 
 const PATTERN: &str = "trireme-%Y%m%dT%H%M%SZ.backup";
 /// The suffix of a file that is still being written, after the final name and a random part.
-pub(super) const PARTIAL: &str = ".partial";
+pub(super) const PARTIAL_SUFFIX: &str = ".partial";
 
 /// The file name of a backup. Names sort by time.
 pub(super) fn name(time: Timestamp) -> String {
     time.strftime(PATTERN).to_string()
 }
 
-/// Deletes all but the `keep` latest backups, and the remains of interrupted ones. `latest` was just written.
+/// Deletes all but the `keep` latest backups, and the partial files of interrupted ones. `latest` was just written.
 pub(super) fn prune(dir: &Path, latest: &str, keep: usize) -> anyhow::Result<()> {
     let mut names = Vec::new();
     for entry in fs::read_dir(dir).with_context(|| dir.display().to_string())? {
@@ -26,10 +26,11 @@ pub(super) fn prune(dir: &Path, latest: &str, keep: usize) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Selects only files that are named like backups and are older than `latest`, which survives even if the clock was set back.
+/// Selects only files that are named like backups and are older than `latest`, which survives even if the clock was set
+/// back.
 fn expired<'a>(names: &'a [String], latest: &str, keep: usize) -> Vec<&'a str> {
     let is_backup = |name: &str| DateTime::strptime(PATTERN, name).is_ok();
-    let is_partial = |name: &str| name.ends_with(PARTIAL) && name.get(..latest.len()).is_some_and(is_backup);
+    let is_partial = |name: &str| name.ends_with(PARTIAL_SUFFIX) && name.get(..latest.len()).is_some_and(is_backup);
     let older = || names.iter().map(String::as_str).filter(|name| *name < latest);
     let mut backups: Vec<&str> = older().filter(|name| is_backup(name)).collect();
     backups.sort_unstable();

@@ -1,5 +1,5 @@
-//! The files of the PKI directory that a backup contains: those that cannot be generated again. Certificates are reissued
-//! from the CAs.
+//! The files of the PKI directory that a backup contains: those that cannot be generated again. Certificates are
+//! reissued from the CAs.
 use std::{
     collections::BTreeMap,
     fs::{self, DirBuilder, File},
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_that_the_pki_generates_once_is_left_out() {
+    fn backup_contains_every_irreplaceable_pki_file() {
         let root = tempfile::tempdir().unwrap();
         let (original, restored) = (root.path().join("original"), root.path().join("restored"));
         Pki::open(&original).unwrap().database_password().unwrap();

@@ -27,12 +27,12 @@ use crate::{
 };
 
 /// The longest delay before a failed scheduled backup is retried.
-const RETRY: Duration = Duration::from_secs(60);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// A new file, a directory for a file named after the time, or `-` for standard output.
+    /// A new file, a directory in which to create a timestamped file, or `-` for standard output.
     #[arg(value_name = "TARGET", default_value = ".")]
     target: PathBuf,
     /// State directory of the cluster.
@@ -47,7 +47,7 @@ pub(crate) struct Options {
     #[command(flatten)]
     passphrase: PassphraseOptions,
     /// Keep running, and take a backup at this interval, such as 1h. TARGET is a directory.
-    #[arg(long, value_name = "DURATION", value_parser = interval)]
+    #[arg(long, value_name = "DURATION", value_parser = parse_interval)]
     every: Option<Duration>,
     /// After each backup, delete all but this many of the latest. TARGET is a directory [default: delete none].
     #[arg(long, value_name = "N")]
@@ -57,7 +57,7 @@ pub(crate) struct Options {
     allow_stale: bool,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = trireme_service::args::parse_duration(text)?;
     if interval < Duration::from_secs(1) { Err("must be at least 1s".to_owned()) } else { Ok(interval) }
 }
@@ -81,15 +81,15 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let Some(interval) = options.every else { return backup.save_to_directory(target) };
     loop {
         let started = Instant::now();
-        let pause = match backup.save_to_directory(target) {
+        let delay = match backup.save_to_directory(target) {
             // File names have a resolution of one second.
             Ok(()) => interval.saturating_sub(started.elapsed()).max(Duration::from_secs(1)),
             Err(error) => {
-                eprintln!("trireme: backup failed; retrying: {}", terminal::plain(&format!("{error:#}")));
-                interval.min(RETRY)
+                eprintln!("trireme: backup failed; retrying: {}", terminal::sanitize(&format!("{error:#}")));
+                interval.min(MAX_RETRY_DELAY)
             }
         };
-        std::thread::sleep(pause);
+        std::thread::sleep(delay);
     }
 }
 
@@ -107,9 +107,9 @@ impl Cluster {
         if let Some(pki) = options.pki_dir.clone() {
             return Ok(Self { endpoints: options.endpoints.clone(), pki, nodes: None, has_external_keys: false });
         }
-        let missing = || format!("there is no cluster in {}; use --state-dir", options.state_dir.display());
-        let state = State::existing(&options.state_dir).with_context(missing)?;
-        let instance = state.instance()?.with_context(missing)?;
+        let not_found = || format!("there is no cluster in {}; use --state-dir", options.state_dir.display());
+        let state = State::existing(&options.state_dir).with_context(not_found)?;
+        let instance = state.instance()?.with_context(not_found)?;
         let ports = state.ports()?;
         let clients = (1..=instance.store_members).filter_map(|n| ports.get(&crate::up::store_port(n, "")));
         let settings = fs::read_to_string(state.root().join("options")).unwrap_or_default();
@@ -144,12 +144,12 @@ impl Backup<'_> {
     /// The file appears only when it is complete and on disk, and never replaces another.
     fn save_to_file(&self, path: &Path) -> anyhow::Result<()> {
         ensure!(!path.exists(), "{} already exists", path.display());
-        let failed = || format!("failed to write {}", path.display());
+        let write_error = || format!("failed to write {}", path.display());
         let dir = path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        let mut prefix = path.file_name().with_context(failed)?.to_owned();
+        let mut prefix = path.file_name().with_context(write_error)?.to_owned();
         prefix.push(".");
-        let partial = tempfile::Builder::new().prefix(&prefix).suffix(directory::PARTIAL).tempfile_in(dir);
-        let mut partial = partial.with_context(failed)?;
+        let partial = tempfile::Builder::new().prefix(&prefix).suffix(directory::PARTIAL_SUFFIX).tempfile_in(dir);
+        let mut partial = partial.with_context(write_error)?;
         let revision = self.write(partial.as_file_mut())?;
         let persist = || -> io::Result<u64> {
             partial.as_file().sync_all()?;
@@ -157,7 +157,7 @@ impl Backup<'_> {
             File::open(dir)?.sync_all()?;
             Ok(size)
         };
-        let (size, protection) = (HumanBytes(persist().with_context(failed)?), self.protection());
+        let (size, protection) = (HumanBytes(persist().with_context(write_error)?), self.protection());
         terminal::line(format_args!("backed up revision {revision} to {} ({size}, {protection})", path.display()))
     }
 

@@ -3,7 +3,7 @@ use std::{env, fs, os::unix::ffi::OsStringExt as _, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
 
-const VARIABLE: &str = "TRIREME_BACKUP_PASSPHRASE";
+const ENV_VAR: &str = "TRIREME_BACKUP_PASSPHRASE";
 
 /// Where the passphrase comes from.
 #[derive(clap::Args)]
@@ -16,7 +16,7 @@ pub(crate) struct PassphraseOptions {
 impl PassphraseOptions {
     pub(crate) fn read(&self) -> anyhow::Result<Option<Passphrase>> {
         let Some(file) = &self.passphrase_file else {
-            return env::var_os(VARIABLE).map(|text| Passphrase::new(text.into_vec()).context(VARIABLE)).transpose();
+            return env::var_os(ENV_VAR).map(|text| Passphrase::new(text.into_vec()).context(ENV_VAR)).transpose();
         };
         let read = || Passphrase::new(fs::read(file)?);
         read().map(Some).with_context(|| file.display().to_string())

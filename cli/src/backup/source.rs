@@ -14,13 +14,13 @@ use tonic::{Streaming, transport::Channel};
 use trireme_proto::etcdserverpb::StatusRequest;
 use trireme_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse, maintenance_client::MaintenanceClient};
 use trireme_proto::store::v1::{ReadIndexRequest, store_client::StoreClient};
-use trireme_service::tls::{self, Authorities, Identity};
+use trireme_service::tls::{self, CaBundle, Identity};
 
 /// Longer than the store's own request timeout, so that its error is the one reported.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout for each part of a snapshot.
 const PART_TIMEOUT: Duration = Duration::from_secs(120);
-const PROGRESS: &str = "{bar:30} {bytes} of {total_bytes}, {eta} left";
+const PROGRESS_TEMPLATE: &str = "{bar:30} {bytes} of {total_bytes}, {eta} left";
 
 /// A connection to one member of the store.
 pub(super) struct Source {
@@ -29,14 +29,14 @@ pub(super) struct Source {
 }
 
 impl Source {
-    /// Connects to a member that has every write acknowledged so far or, if `stale`, to the one with the most data.
-    pub(super) fn connect(endpoints: &[String], pki: &Path, stale: bool) -> anyhow::Result<Self> {
+    /// Connects to a member that has every write acknowledged so far or, if `allow_stale`, to the one with the most
+    /// data.
+    pub(super) fn connect(endpoints: &[String], pki: &Path, allow_stale: bool) -> anyhow::Result<Self> {
         let identity = Identity::from_files(pki.join("operator.crt"), pki.join("operator.key"))?;
-        let tls =
-            tls::client_config(&Authorities::from_file(pki.join("store-ca.crt"))?, Some(&identity), tls::ALPN_H2)?;
+        let tls = tls::client_config(&CaBundle::from_file(pki.join("store-ca.crt"))?, Some(&identity), tls::ALPN_H2)?;
         let check = async |endpoint: &String| {
             let channel = tls::channel(endpoint, Some(tls.clone()), None)?;
-            let revision = tokio::time::timeout(CONNECT_TIMEOUT, revision(channel.clone(), stale)).await;
+            let revision = tokio::time::timeout(CONNECT_TIMEOUT, revision(channel.clone(), allow_stale)).await;
             let revision = revision.unwrap_or_else(|_| Err(anyhow!("timed out"))).with_context(|| endpoint.clone())?;
             anyhow::Ok((revision, channel))
         };
@@ -44,7 +44,7 @@ impl Source {
         let (mut usable, mut errors) = (Vec::new(), String::new());
         runtime.block_on(async {
             let mut checks: FuturesUnordered<_> = endpoints.iter().map(check).collect();
-            while (stale || usable.is_empty())
+            while (allow_stale || usable.is_empty())
                 && let Some(result) = checks.next().await
             {
                 match result {
@@ -55,7 +55,7 @@ impl Source {
         });
         match usable.into_iter().max_by_key(|(revision, _)| *revision) {
             Some((_, channel)) => Ok(Self { channel, runtime }),
-            None if stale => bail!("no store member is available:{errors}"),
+            None if allow_stale => bail!("no store member is available:{errors}"),
             None => {
                 bail!("no store member is available with a quorum (a single survivor needs --allow-stale):{errors}")
             }
@@ -65,17 +65,17 @@ impl Source {
     /// Copies a snapshot to `output`, and returns its revision.
     pub(super) fn download(&self, output: &mut dyn Write) -> anyhow::Result<i64> {
         let mut client = MaintenanceClient::new(self.channel.clone());
-        let parts = wait(&self.runtime, client.snapshot(SnapshotRequest {}))?.into_inner();
-        let style = ProgressStyle::with_template(PROGRESS)?;
+        let parts = block_with_timeout(&self.runtime, client.snapshot(SnapshotRequest {}))?.into_inner();
+        let style = ProgressStyle::with_template(PROGRESS_TEMPLATE)?;
         let progress = ProgressBar::no_length().with_style(style).with_finish(ProgressFinish::AndClear);
         let mut download = Download { runtime: &self.runtime, parts, part: Bytes::new(), output, progress };
         trireme_store::backup::verify(&mut download).map_err(|error| anyhow!("failed to save the snapshot: {error}"))
     }
 }
 
-/// A member's revision. Unless `stale`, the member first catches up with the leader.
-async fn revision(channel: Channel, stale: bool) -> anyhow::Result<i64> {
-    let revision = if stale {
+/// A member's revision. Unless `allow_stale`, the member first catches up with the leader.
+async fn revision(channel: Channel, allow_stale: bool) -> anyhow::Result<i64> {
+    let revision = if allow_stale {
         let status = MaintenanceClient::new(channel).status(StatusRequest {}).await;
         status.map(|status| status.into_inner().header.unwrap_or_default().revision)
     } else {
@@ -88,7 +88,7 @@ async fn revision(channel: Channel, stale: bool) -> anyhow::Result<i64> {
     }
 }
 
-fn wait<T>(runtime: &Runtime, response: impl Future<Output = tonic::Result<T>>) -> io::Result<T> {
+fn block_with_timeout<T>(runtime: &Runtime, response: impl Future<Output = tonic::Result<T>>) -> io::Result<T> {
     match runtime.block_on(async { tokio::time::timeout(PART_TIMEOUT, response).await }) {
         Ok(Ok(response)) => Ok(response),
         Ok(Err(status)) => Err(io::Error::other(format!("the download from the store failed: {}", status.message()))),
@@ -108,7 +108,7 @@ struct Download<'a> {
 impl Read for Download<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.part.is_empty() {
-            let Some(next) = wait(self.runtime, self.parts.message())? else { return Ok(0) };
+            let Some(next) = block_with_timeout(self.runtime, self.parts.message())? else { return Ok(0) };
             self.output.write_all(&next.blob)?;
             self.progress.inc(next.blob.len() as u64);
             self.progress.set_length(self.progress.position() + next.remaining_bytes);

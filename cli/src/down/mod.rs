@@ -1,7 +1,7 @@
 //! `trireme down`: stops an instance's processes and containers, and removes its network and mounts.
 //!
-//! It tolerates dead processes and a missing state directory. After an error it continues, and reports all errors at the
-//! end.
+//! It tolerates dead processes and a missing state directory. After an error it continues, and reports all errors at
+//! the end.
 
 mod node;
 
@@ -17,11 +17,11 @@ use nix::{
 };
 
 use crate::{
-    cgroup, cri,
-    faults::Faults,
-    host, lock, multicall, process, program,
+    binaries, cgroup, cri,
+    errors::Errors,
+    host, lock, multicall, process,
     stages::stages,
-    state::{Instance, RUN, STATE_DIR, State},
+    state::{Instance, RUN_DIR, STATE_DIR, State},
     terminal, up,
 };
 
@@ -34,7 +34,8 @@ pub(crate) struct Options {
     /// State directory of the cluster.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
-    /// Remove only this node from the cluster, such as node-3. Its Node is deleted and its Pods move; its files are kept.
+    /// Remove only this node from the cluster, such as node-3. Its Node is deleted and its Pods move; its files are
+    /// kept.
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
 }
@@ -43,73 +44,74 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let existing = State::existing(&options.state_dir);
     if let Some(state) = existing.as_ref().filter(|state| crate::join::is_joined_node(state.root())) {
-        let running = "this node is running; stop it with `systemctl stop trireme-node`, or by ending `trireme agent`";
-        let _lock = lock::try_take(state.root())?.context(running)?;
+        let hint = "this node is running; stop it with `systemctl stop trireme-node`, or by stopping `trireme agent`";
+        let _lock = lock::try_acquire(state.root())?.context(hint)?;
         return stop_joined_node(state);
     }
-    let _lock = existing.as_ref().map(|state| lock::take(state.root())).transpose()?;
+    let _lock = existing.as_ref().map(|state| lock::acquire(state.root())).transpose()?;
     if let Some(name) = &options.node {
         let state = existing.with_context(|| format!("there is no cluster in {}", options.state_dir.display()))?;
         return node::remove(&state, name);
     }
-    let absent = if existing.is_some() { "" } else { " (no such directory)" };
+    let note = if existing.is_some() { "" } else { " (no such directory)" };
     // The processes of a deleted directory may still be running.
-    let state = existing.map_or_else(|| State::lost(&options.state_dir), Ok)?;
-    let root = terminal::plain(&state.root().display().to_string());
+    let state = existing.map_or_else(|| State::deleted(&options.state_dir), Ok)?;
+    let root = terminal::sanitize(&state.root().display().to_string());
     terminal::line(match stop(&state)? {
-        0 => format!("No cluster is running in {root}{absent}."),
-        1 => format!("Stopped 1 process of the cluster in {root}{absent}."),
-        count => format!("Stopped {count} processes of the cluster in {root}{absent}."),
+        0 => format!("No cluster is running in {root}{note}."),
+        1 => format!("Stopped 1 process of the cluster in {root}{note}."),
+        count => format!("Stopped {count} processes of the cluster in {root}{note}."),
     })
 }
 
 /// Stops the instance, whose lock the caller holds. Returns the number of processes stopped.
 pub(crate) fn stop(state: &State) -> anyhow::Result<usize> {
-    let mut faults = Faults::default();
+    let mut errors = Errors::default();
     let mut count = process::count(state)?;
-    let former: Vec<State> = process::former_roots(state)?.into_iter().map(State::former).collect();
+    let former: Vec<State> = process::former_roots(state)?.into_iter().map(State::moved_from).collect();
     // Containers outlive containerd: stop them while it still runs, but after the kubelet, which would restart them.
     let (runtimes, others): (Vec<_>, Vec<_>) =
         process::names(state)?.into_iter().partition(|n| n.starts_with("containerd-"));
     for stage in stages(&others) {
-        faults.note(process::stop(state, &stage));
+        errors.record(process::stop(state, &stage));
     }
     // After a move containerd cannot find its files; the containers are stopped through their cgroups instead.
     if former.is_empty() {
-        stop_pods(state, &runtimes, &mut faults);
+        stop_pods(state, &runtimes, &mut errors);
     }
-    faults.note(process::stop(state, &runtimes));
-    let instance = faults.note(state.instance()).flatten();
-    let had_nodes = instance.as_ref().map_or_else(|| program::find("nft").is_some(), |known| !known.nodes.is_empty());
+    errors.record(process::stop(state, &runtimes));
+    let instance = errors.record(state.instance()).flatten();
+    let had_nodes =
+        instance.as_ref().map_or_else(|| binaries::find("nft").is_some(), |instance| !instance.nodes.is_empty());
     for location in former.iter().chain([state]) {
-        count += faults.note(process::stop_strays(location)).unwrap_or_default();
+        count += errors.record(process::stop_orphans(location)).unwrap_or_default();
         if host::is_root() {
             if had_nodes {
-                count += clean(state, location, instance.as_ref(), &mut faults);
+                count += clean_up_nodes(state, location, instance.as_ref(), &mut errors);
             }
-            faults.note(host::systemd::unregister(location));
+            errors.record(host::systemd::unregister(location));
             remove_shared_files(location);
         }
     }
-    faults.result().map(|()| count)
+    errors.into_result().map(|()| count)
 }
 
 /// Removes the containers, mounts and network of a joined node whose agent has stopped its processes.
 pub(crate) fn stop_joined_node(state: &State) -> anyhow::Result<()> {
-    let mut faults = Faults::default();
-    faults.note(process::stop_strays(state));
-    clean_agents(state, &state.id(), &mut faults);
-    clean(state, state, None, &mut faults);
-    let kubelet_dir = faults.note(crate::join::kubelet_dir(state)).flatten();
-    faults.note(unmount_below(kubelet_dir.as_slice()));
-    faults.result()
+    let mut errors = Errors::default();
+    errors.record(process::stop_orphans(state));
+    clean_up_agents(state, &state.id(), &mut errors);
+    clean_up_nodes(state, state, None, &mut errors);
+    let kubelet_dir = errors.record(crate::join::kubelet_dir(state)).flatten();
+    errors.record(unmount_below(kubelet_dir.as_slice()));
+    errors.into_result()
 }
 
 /// Releases the host network and, after the last instance, removes the files that all instances share.
 fn remove_shared_files(state: &State) {
-    let run = Path::new(RUN);
+    let run = Path::new(RUN_DIR);
     // Best effort: if the lock is held, another instance is starting and needs them.
-    let Ok(Some(_lock)) = lock::try_take(run) else { return };
+    let Ok(Some(_lock)) = lock::try_acquire(run) else { return };
     up::release_host_network(state);
     if fs::read_dir(run).is_ok_and(|entries| entries.count() == 1) {
         for directory in SHARED_DIRECTORIES {
@@ -120,36 +122,40 @@ fn remove_shared_files(state: &State) {
 }
 
 /// Stops the Pods of the running container runtimes concurrently.
-fn stop_pods(state: &State, runtimes: &[String], faults: &mut Faults) {
-    let running = runtimes.iter().filter(|runtime| matches!(faults.note(process::pid(state, runtime)), Some(Some(_))));
+fn stop_pods(state: &State, runtimes: &[String], errors: &mut Errors) {
+    let running =
+        runtimes.iter().filter(|runtime| matches!(errors.record(process::pid(state, runtime)), Some(Some(_))));
     let running: Vec<&String> = running.collect();
     let stopped: Vec<_> = std::thread::scope(|scope| {
-        let end = |runtime: &str| cri::remove_pods(&state.run().join(format!("{runtime}.sock")));
-        let threads: Vec<_> = running.iter().map(|runtime| scope.spawn(move || end(runtime))).collect();
-        threads.into_iter().map(|end| end.join().unwrap_or_else(|_| Err(anyhow!("a panic")))).collect()
+        let stop = |runtime: &str| cri::remove_pods(&state.run_dir().join(format!("{runtime}.sock")));
+        let threads: Vec<_> = running.iter().map(|runtime| scope.spawn(move || stop(runtime))).collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.join().unwrap_or_else(|_| Err(anyhow!("the thread panicked"))))
+            .collect()
     });
     for (runtime, stopped) in running.into_iter().zip(stopped) {
-        faults.note(stopped.with_context(|| format!("{runtime} failed to stop its Pods")));
+        errors.record(stopped.with_context(|| format!("{runtime} failed to stop its Pods")));
     }
 }
 
 /// Removes what the nodes left on the host while the state directory was at `location`. Returns the number of container
 /// processes that were still running.
-fn clean(state: &State, location: &State, instance: Option<&Instance>, faults: &mut Faults) -> usize {
+fn clean_up_nodes(state: &State, location: &State, instance: Option<&Instance>, errors: &mut Errors) -> usize {
     // Never the ID in instance.json: in a copy, that is the original's.
     let id = location.id();
-    let stopped = faults.note(cgroup::kill(&id, cri::GRACE)).unwrap_or_default();
-    let shared = instance.is_some_and(|known| known.id == id && known.nodes.get(&1) == Some(&true));
-    if shared || host::has_link(&format!("trireme-{id}")) {
-        clean_agents(state, &id, faults);
+    let stopped = errors.record(cgroup::kill(&id, cri::MAX_GRACE_PERIOD)).unwrap_or_default();
+    let uses_host_network = instance.is_some_and(|instance| instance.id == id && instance.nodes.get(&1) == Some(&true));
+    if uses_host_network || host::has_link(&format!("trireme-{id}")) {
+        clean_up_agents(state, &id, errors);
     }
-    faults.note(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run()]));
-    host::remove(&id, faults);
-    host::remove_pod_namespaces(&stopped.namespaces, faults);
+    errors.record(unmount_below(&[state.root().join("nodes"), location.root().join("nodes"), location.run_dir()]));
+    host::remove(&id, errors);
+    host::remove_pod_namespaces(&stopped.namespaces, errors);
     cgroup::remove(&id);
-    match fs::remove_dir_all(location.run()) {
+    match fs::remove_dir_all(location.run_dir()) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            faults.note::<()>(Err(error).context("run directory"));
+            errors.record::<()>(Err(error).context("run directory"));
         }
         _ => {}
     }
@@ -158,23 +164,23 @@ fn clean(state: &State, location: &State, instance: Option<&Instance>, faults: &
 
 /// Runs the cleanup of the host-network node's proxy and network agent, since only they know everything that they
 /// created. The other nodes' state disappears with their namespaces.
-fn clean_agents(state: &State, id: &str, faults: &mut Faults) {
-    for (service, arguments) in up::cleanups(state, id) {
-        faults.note(multicall::run(service, &arguments));
+fn clean_up_agents(state: &State, id: &str, errors: &mut Errors) {
+    for (service, arguments) in up::cleanup_commands(state, id) {
+        errors.record(multicall::run(service, &arguments));
     }
 }
 
 /// Unmounts everything below these directories, the deepest first.
 fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
     let mounts = fs::read_to_string("/proc/self/mounts").context("/proc/self/mounts")?;
-    let mut below: Vec<String> = mounts
+    let mut mount_points: Vec<String> = mounts
         .lines()
         .filter_map(|line| line.split(' ').nth(1))
-        .map(unescaped)
+        .map(unescape)
         .filter(|path| Path::new(path).parent().is_some_and(|parent| directories.iter().any(|d| parent.starts_with(d))))
         .collect();
-    below.sort_by_key(|path| std::cmp::Reverse(path.len()));
-    for path in below {
+    mount_points.sort_by_key(|path| std::cmp::Reverse(path.len()));
+    for path in mount_points {
         match umount2(path.as_str(), MntFlags::MNT_DETACH) {
             // Already unmounted, by propagation or by systemd at shutdown.
             Err(Errno::EINVAL | Errno::ENOENT) => {}
@@ -185,7 +191,7 @@ fn unmount_below(directories: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 /// Unescapes a path from the kernel, which writes spaces, tabs, newlines and backslashes in octal.
-fn unescaped(path: &str) -> String {
+fn unescape(path: &str) -> String {
     let escapes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
     escapes.iter().fold(path.to_owned(), |path, (octal, character)| path.replace(octal, character))
 }
@@ -195,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mount_point_with_a_blank_is_found() {
-        assert_eq!(unescaped("/srv/my\\040state/a\\134040"), "/srv/my state/a\\040");
+    fn mount_point_escapes_are_decoded() {
+        assert_eq!(unescape("/srv/my\\040state/a\\134040"), "/srv/my state/a\\040");
     }
 }

@@ -4,7 +4,7 @@ use anyhow::{Context as _, ensure};
 use trireme_cloud_controller::inventory;
 
 use super::{stop_pods, unmount_below};
-use crate::{cgroup, cri, faults::Faults, host, process, state::State, terminal};
+use crate::{cgroup, cri, errors::Errors, host, process, state::State, terminal};
 
 /// Stops the node's processes and Pods, and takes it out of the instance and the cloud-controller's inventory.
 pub(super) fn remove(state: &State, name: &str) -> anyhow::Result<()> {
@@ -18,16 +18,16 @@ pub(super) fn remove(state: &State, name: &str) -> anyhow::Result<()> {
     ensure!(instance.id == state.id(), "the state directory was moved or copied; run `trireme up` first");
 
     process::stop(state, &["kubelet", "proxy", "network", "local-path"].map(|service| format!("{service}-{n}")))?;
-    let mut faults = Faults::default();
+    let mut errors = Errors::default();
     let runtime = [format!("containerd-{n}")];
-    stop_pods(state, &runtime, &mut faults);
-    faults.note(process::stop(state, &runtime));
-    let stopped = faults.note(cgroup::kill_node(&instance.id, n, cri::GRACE)).unwrap_or_default();
-    faults.note(unmount_below(&[state.node(n), state.run().join(&runtime[0])]));
-    host::remove_pod_namespaces(&stopped.namespaces, &mut faults);
-    faults.note(host::disconnect(&instance, n));
+    stop_pods(state, &runtime, &mut errors);
+    errors.record(process::stop(state, &runtime));
+    let stopped = errors.record(cgroup::kill_node(&instance.id, n, cri::MAX_GRACE_PERIOD)).unwrap_or_default();
+    errors.record(unmount_below(&[state.node(n), state.run_dir().join(&runtime[0])]));
+    host::remove_pod_namespaces(&stopped.namespaces, &mut errors);
+    errors.record(host::disconnect(&instance, n));
     // Its Pods must not start elsewhere while they may still run here.
-    faults.result()?;
+    errors.into_result()?;
 
     inventory::deregister(&state.instances(), name)?;
     instance.nodes.remove(&n);

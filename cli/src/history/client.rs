@@ -7,7 +7,7 @@ use trireme_recorder::model::{AUDIT_LOG, AUDIT_LOGS, AuditLog, GROUP, HISTORIES,
 
 use crate::access::{Access, Api, Resources, escape};
 
-/// The objects of one name.
+/// Identifies an object by name, across deletions and re-creations.
 pub(crate) struct Target<'a> {
     /// As in `deployments.apps`.
     pub(crate) resource: String,
@@ -24,15 +24,15 @@ pub(crate) async fn connect(access: &Access) -> anyhow::Result<(Api, Resources)>
 }
 
 pub(crate) fn is_installed(resources: &Resources) -> bool {
-    resources.of(&format!("{GROUP}/{VERSION}"), "History").is_some()
+    resources.by_kind(&format!("{GROUP}/{VERSION}"), "History").is_some()
 }
 
-/// The name under which a resource is recorded. One that is no longer served can be given by that name.
+/// The name under which a resource is recorded. A resource that is no longer served can be specified by that name.
 pub(crate) fn recorded_name(resources: &Resources, kind: &str) -> anyhow::Result<String> {
-    match resources.called(kind) {
+    match resources.by_name(kind) {
         Some(resource) => Ok(resource.name()),
         None if kind.contains('.') => Ok(kind.to_owned()),
-        None => bail!("the API server has no resource named {kind:?}; for one that was removed, give PLURAL.GROUP"),
+        None => bail!("the API server has no resource named {kind:?}; for one that was removed, specify PLURAL.GROUP"),
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn history(api: &Api, target: &Target<'_>, query: &[(&str, &str
     get(api, target.namespace, &format!("{HISTORIES}/{name}"), query).await
 }
 
-/// An empty namespace stands for the whole cluster.
+/// An empty namespace selects the whole cluster.
 pub(crate) async fn audit_log(api: &Api, namespace: &str, query: &[(&str, &str)]) -> Result<AuditLog, Outcome> {
     get(api, namespace, &format!("{AUDIT_LOGS}/{AUDIT_LOG}"), query).await
 }
@@ -64,10 +64,10 @@ async fn get<T: DeserializeOwned>(
     query: &[(&str, &str)],
 ) -> Result<T, Outcome> {
     let scope = if namespace.is_empty() { String::new() } else { format!("namespaces/{}/", escape(namespace)) };
-    let given = query.iter().filter(|(_, value)| !value.is_empty());
-    let query: Vec<String> = given.map(|(name, value)| format!("{name}={}", escape(value))).collect();
-    let reply = api.get(&format!("/apis/{GROUP}/{VERSION}/{scope}{path}?{}", query.join("&"))).await?;
-    serde_json::from_value(reply.body).map_err(|error| Outcome::Stranger(format!("invalid response: {error}")))
+    let params = query.iter().filter(|(_, value)| !value.is_empty());
+    let query: Vec<String> = params.map(|(name, value)| format!("{name}={}", escape(value))).collect();
+    let response = api.get(&format!("/apis/{GROUP}/{VERSION}/{scope}{path}?{}", query.join("&"))).await?;
+    serde_json::from_value(response.body).map_err(|error| Outcome::Stranger(format!("invalid response: {error}")))
 }
 
 impl std::fmt::Display for Target<'_> {

@@ -25,7 +25,7 @@ pub(crate) struct Options {
     /// Print the object as it was at this time: `2026-01-31T12:00:00Z`, or an age such as `10m`.
     #[arg(long, value_name = "TIME", value_parser = time::parse, conflicts_with_all = ["limit", "skip_status"])]
     at: Option<Timestamp>,
-    /// How many of the latest changes to list; 0 lists all.
+    /// Maximum number of changes to list, counted from the latest; 0 lists all.
     #[arg(long, value_name = "N", default_value_t = 50)]
     limit: usize,
     /// Omit status-only changes.
@@ -44,7 +44,7 @@ pub(crate) struct Options {
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let (kind, name) = why::named(&options.object)?;
+        let (kind, name) = why::parse_object_ref(&options.object)?;
         let (api, resources) = client::connect(&options.access).await?;
         let target = target(&api, &resources, kind, name, options.cluster_scoped)?;
         match options.at {
@@ -62,7 +62,7 @@ fn target<'a>(
     cluster_scoped: bool,
 ) -> anyhow::Result<Target<'a>> {
     let resource = client::recorded_name(resources, kind)?;
-    let namespaced = resources.called(kind).map_or(!cluster_scoped, |resource| resource.namespaced);
+    let namespaced = resources.by_name(kind).map_or(!cluster_scoped, |resource| resource.namespaced);
     ensure!(!(namespaced && cluster_scoped), "--cluster-scoped does not apply: {resource} is namespaced");
     let namespace = if namespaced { api.namespace.as_str() } else { "" };
     why::check_path_segment("name", name)?;
@@ -120,7 +120,7 @@ async fn print_object(api: &Api, target: &Target<'_>, at: Timestamp, output: Out
     let Some(object) = history.object else { bail!("revision {} of {target} could not be decoded", change.revision) };
     match output {
         Output::Json => terminal::line(serde_json::to_string_pretty(&object)?),
-        Output::Text => terminal::line(terminal::plain(yaml::write(&object).trim_end_matches('\n'))),
+        Output::Text => terminal::line(terminal::sanitize(yaml::write(&object).trim_end_matches('\n'))),
     }
 }
 

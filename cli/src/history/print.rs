@@ -1,14 +1,14 @@
-//! A history as text: changes, Events and gaps in the order of time.
+//! Formats a history as text: changes, Events and gaps in chronological order.
 
 use console::style;
 use jiff::Timestamp;
 use trireme_machinery::time::format_micro;
 use trireme_recorder::model::{Action, Change, Event, FieldChange, Gap, History, Origin};
 
-use crate::terminal::plain;
+use crate::terminal::sanitize;
 
 /// How many fields a summary names.
-const SUMMARY_FIELDS: usize = 3;
+const MAX_SUMMARY_FIELDS: usize = 3;
 
 pub(super) fn text(history: &History) -> String {
     let mut entries: Vec<(Timestamp, String)> = history.gaps.iter().map(|gap| (gap.to, self::gap(gap))).collect();
@@ -23,7 +23,7 @@ pub(super) fn text(history: &History) -> String {
     entries.into_iter().map(|(_, text)| text).collect::<Vec<_>>().join("\n")
 }
 
-/// What a change did, in one line.
+/// A one-line summary of a change.
 pub(crate) fn summary(change: &Change) -> String {
     match change.action {
         Action::Created => return "created".to_owned(),
@@ -34,9 +34,9 @@ pub(crate) fn summary(change: &Change) -> String {
     let is_time = |field: &&FieldChange| field.path.ends_with("Time");
     let mut fields: Vec<&FieldChange> = change.fields.iter().collect();
     fields.sort_by_key(|field| (field.path.starts_with("metadata."), is_time(field)));
-    let mut parts: Vec<String> = fields.iter().take(SUMMARY_FIELDS).map(|field| self::field(field)).collect();
-    if fields.len() > SUMMARY_FIELDS {
-        parts.push(format!("and {} more", fields.len() - SUMMARY_FIELDS));
+    let mut parts: Vec<String> = fields.iter().take(MAX_SUMMARY_FIELDS).map(|field| self::field(field)).collect();
+    if fields.len() > MAX_SUMMARY_FIELDS {
+        parts.push(format!("and {} more", fields.len() - MAX_SUMMARY_FIELDS));
     }
     one_line(&parts.join(", "))
 }
@@ -59,7 +59,7 @@ pub(crate) fn user(origin: &Origin) -> String {
 
 /// Sanitizes untrusted text, in which a line break could forge another record.
 pub(crate) fn one_line(text: &str) -> String {
-    plain(text).replace(['\n', '\t'], " ")
+    sanitize(text).replace(['\n', '\t'], " ")
 }
 
 fn field(field: &FieldChange) -> String {
@@ -83,7 +83,7 @@ fn change(change: &Change) -> String {
     let mut lines = vec![style(heading).bold().to_string()];
     let trace = [&origin.trace_url, &origin.trace_id].into_iter().find(|trace| !trace.is_empty());
     lines.extend(trace.map(|trace| format!("    trace: {}", one_line(trace))));
-    lines.extend(plain(&change.diff).lines().map(|line| match line.chars().next() {
+    lines.extend(sanitize(&change.diff).lines().map(|line| match line.chars().next() {
         Some('+') => format!("    {}", style(line).green()),
         Some('-') => format!("    {}", style(line).red()),
         _ => format!("    {line}"),
@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_merged_by_time_and_cannot_steer_the_terminal() {
+    fn records_are_merged_by_time_and_sanitized() {
         let history = json!({
             "changes": [{
                 "action": "Updated", "revision": 7, "uid": "u", "time": "2026-01-01T00:00:02Z", "user": "ann\n\u{1b}[2J",

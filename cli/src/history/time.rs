@@ -1,4 +1,4 @@
-//! Parses the times that users give.
+//! Parses time arguments.
 
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;

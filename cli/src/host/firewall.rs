@@ -1,4 +1,4 @@
-//! The host's firewall: lets the nodes' traffic through iptables' FORWARD chain, and reports other rules in the way.
+//! The host's firewall: lets the nodes' traffic through iptables' FORWARD chain, and reports other rules that block it.
 
 use super::run;
 
@@ -14,7 +14,8 @@ fn iptables(verb: &str, rule: &[&str]) -> anyhow::Result<String> {
     run("iptables", &[&["-w", verb], rule].concat())
 }
 
-/// Accepts traffic from the bridge, and replies to it, if the FORWARD chain is in use (as it is beside Docker).
+/// Accepts traffic from the bridge, and replies to it, if the FORWARD chain is in use (as it is when Docker is
+/// installed).
 pub(super) fn allow_forwarding(bridge: &str) -> anyhow::Result<()> {
     let chain = iptables("-S", &["FORWARD"]).unwrap_or_default();
     if chain.lines().all(|line| line == "-P FORWARD ACCEPT") {
@@ -38,7 +39,7 @@ pub(super) fn revoke_forwarding(bridge: &str) -> anyhow::Result<()> {
 
 /// A warning with the commands to run, if a firewall appears to block traffic from these bridges to the host.
 pub(crate) fn warning(bridges: &[String]) -> Option<String> {
-    // Without polkit's prompt or firewall-cmd's D-Bus timeout: firewalld shows in the rules it installs.
+    // Detect firewalld from the rules that it installs, which avoids polkit's prompt and firewall-cmd's D-Bus timeout.
     let nftables = run("nft", &["--terse", "list", "ruleset"]).unwrap_or_default();
     advice(&iptables("-S", &[]).unwrap_or_default(), &nftables, bridges)
 }
@@ -99,15 +100,15 @@ mod tests {
     }
 
     #[test]
-    fn each_firewall_gets_its_own_command_until_it_is_open() {
+    fn suggests_a_command_for_each_blocking_firewall() {
         let ufw = "-P INPUT DROP\n-N ufw-user-input\n-A FORWARD -i trb-1 -j ACCEPT\n";
         assert_eq!(commands(ufw, ""), ["ufw allow in on trb-1"]);
         assert!(commands(&format!("{ufw}-A ufw-user-input -i trb-1 -j ACCEPT\n"), "").is_empty());
         assert_eq!(commands("-A INPUT -j REJECT\n", ""), ["iptables -I INPUT -i trb-1 -j ACCEPT"]);
         assert_eq!(commands("", "table inet firewalld {\n}\n"), ["firewall-cmd --zone=trusted --add-interface=trb-1"]);
         assert!(commands("", "table inet firewalld {\n\t\tiifname \"trb-1\" goto filter_IN_trusted\n}\n").is_empty());
-        let plain = "table inet f {\n\tchain in {\n\t\ttype filter hook input priority 0; policy drop;\n\t}\n}\n";
-        assert_eq!(commands("", plain), ["nft insert rule inet f in iifname trb-1 accept"]);
+        let ruleset = "table inet f {\n\tchain in {\n\t\ttype filter hook input priority 0; policy drop;\n\t}\n}\n";
+        assert_eq!(commands("", ruleset), ["nft insert rule inet f in iifname trb-1 accept"]);
     }
 
     #[test]

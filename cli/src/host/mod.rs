@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, io, path::Path, process::Stdio};
 
 use anyhow::{Context as _, anyhow, bail};
 
-use crate::{faults::Faults, program, state::Instance};
+use crate::{binaries, errors::Errors, state::Instance};
 
 const ETHERNET_MTU: u32 = 1500;
 
@@ -18,19 +18,19 @@ pub(crate) fn is_root() -> bool {
 }
 
 /// Runs a binary. An error includes its output.
-pub(crate) fn run(program: &str, arguments: &[&str]) -> anyhow::Result<String> {
-    let output = program::command(program).args(arguments).stdin(Stdio::null()).output();
-    let output = output.map_err(|error| cannot_run(program, error))?;
+pub(crate) fn run(binary: &str, arguments: &[&str]) -> anyhow::Result<String> {
+    let output = binaries::command(binary).args(arguments).stdin(Stdio::null()).output();
+    let output = output.map_err(|error| spawn_error(binary, error))?;
     if !output.status.success() {
-        bail!("{program} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
+        bail!("{binary} {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr).trim());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn cannot_run(program: &str, error: io::Error) -> anyhow::Error {
+fn spawn_error(binary: &str, error: io::Error) -> anyhow::Error {
     match error.kind() {
-        io::ErrorKind::NotFound => anyhow!(program::missing(program)),
-        _ => anyhow!(error).context(format!("cannot run {program}")),
+        io::ErrorKind::NotFound => anyhow!(binaries::not_installed_message(binary)),
+        _ => anyhow!(error).context(format!("cannot run {binary}")),
     }
 }
 
@@ -102,12 +102,12 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
     if !has_namespace(&namespace) {
         run("ip", &["netns", "add", &namespace])?;
     }
-    let inside = |arguments: &[&str]| {
-        let mut all = vec!["-n", namespace.as_str()];
-        all.extend(arguments);
-        run("ip", &all)
+    let ip_in_netns = |arguments: &[&str]| {
+        let mut args = vec!["-n", namespace.as_str()];
+        args.extend(arguments);
+        run("ip", &args)
     };
-    inside(&["link", "set", "lo", "up"])?;
+    ip_in_netns(&["link", "set", "lo", "up"])?;
     let veth = veth(instance, n);
     if !has_link(&veth) {
         let mtu = link_mtu(&instance.bridge()).unwrap_or(ETHERNET_MTU).to_string();
@@ -115,12 +115,12 @@ pub(crate) fn ensure_namespace(instance: &Instance, n: u8) -> anyhow::Result<()>
         run("ip", &[["link", "add", &veth, "mtu", &mtu, "type", "veth"], peer].concat())?;
     }
     run("ip", &["link", "set", &veth, "master", &instance.bridge(), "up"])?;
-    // A connection from this node to a node port of node 1 may be translated to a Pod on this node. With br_netfilter it is
-    // then bridged, not routed, and must be able to leave through the port that it came from.
+    // A connection from this node to a node port of node 1 may be translated to a Pod on this node. With br_netfilter
+    // it is then bridged, not routed, and must be able to leave through the port that it came from.
     run("ip", &["link", "set", "dev", &veth, "type", "bridge_slave", "hairpin", "on"])?;
-    inside(&["addr", "replace", &format!("{}/24", instance.node_address(n)), "dev", "eth0"])?;
-    inside(&["link", "set", "eth0", "up"])?;
-    inside(&["route", "replace", "default", "via", &instance.host_address().to_string()])?;
+    ip_in_netns(&["addr", "replace", &format!("{}/24", instance.node_address(n)), "dev", "eth0"])?;
+    ip_in_netns(&["link", "set", "eth0", "up"])?;
+    ip_in_netns(&["route", "replace", "default", "via", &instance.host_address().to_string()])?;
     Ok(())
 }
 
@@ -133,39 +133,39 @@ pub(crate) fn disconnect(instance: &Instance, n: u8) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Removes every namespace, link and table on this host that carries an instance's ID, including those of its network
-/// agent and proxy. Every removal is attempted, and a missing object is not an error.
-pub(crate) fn remove(id: &str, faults: &mut Faults) {
+/// Removes every namespace, link and table on this host whose name contains an instance's ID, including those of its
+/// network agent and proxy. Every removal is attempted, and a missing object is not an error.
+pub(crate) fn remove(id: &str, errors: &mut Errors) {
     let prefix = format!("trireme-{id}-n");
     for namespace in namespaces().iter().filter(|name| name.starts_with(&prefix)) {
-        faults.note(run("ip", &["netns", "del", namespace]).map(drop));
+        errors.record(run("ip", &["netns", "del", namespace]).map(drop));
     }
-    let carries = |name: &str| name.split('-').any(|part| part == id);
-    for link in links().iter().filter(|name| carries(name)) {
+    let has_id = |name: &str| name.split('-').any(|part| part == id);
+    for link in links().iter().filter(|name| has_id(name)) {
         // It may have been deleted with its veth peer.
         let deleted = run("ip", &["link", "del", link]);
         if has_link(link) {
-            faults.note(deleted);
+            errors.record(deleted);
         }
     }
-    faults.note(firewall::revoke_forwarding(&format!("trb-{id}")));
-    for line in faults.note(run("nft", &["list", "tables"])).unwrap_or_default().lines() {
+    errors.record(firewall::revoke_forwarding(&format!("trb-{id}")));
+    for line in errors.record(run("nft", &["list", "tables"])).unwrap_or_default().lines() {
         if let ["table", family, name] = line.split_whitespace().collect::<Vec<_>>().as_slice()
-            && carries(name)
+            && has_id(name)
         {
-            faults.note(run("nft", &["delete", "table", family, name]).map(drop));
+            errors.record(run("nft", &["delete", "table", family, name]).map(drop));
         }
     }
 }
 
 /// Removes the network namespaces with these inodes, in which Pod processes ran. Only those that CNI created are
 /// removed.
-pub(crate) fn remove_pod_namespaces(inodes: &BTreeSet<u64>, faults: &mut Faults) {
+pub(crate) fn remove_pod_namespaces(inodes: &BTreeSet<u64>, errors: &mut Errors) {
     use std::os::unix::fs::MetadataExt as _;
     for name in namespaces().iter().filter(|name| name.starts_with("cni-")) {
         let inode = std::fs::metadata(Path::new("/run/netns").join(name)).map(|meta| meta.ino());
         if inode.is_ok_and(|inode| inodes.contains(&inode)) {
-            faults.note(run("ip", &["netns", "del", name]).map(drop));
+            errors.record(run("ip", &["netns", "del", name]).map(drop));
         }
     }
 }
@@ -194,13 +194,13 @@ fn veth(instance: &Instance, n: u8) -> String {
 /// One nft transaction.
 fn apply_rules(rules: &str) -> anyhow::Result<()> {
     use std::io::Write as _;
-    let mut nft = program::command("nft")
+    let mut nft = binaries::command("nft")
         .args(["-f", "-"])
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::piped())
         .spawn()
-        .map_err(|error| cannot_run("nft", error))?;
+        .map_err(|error| spawn_error("nft", error))?;
     if let Some(mut input) = nft.stdin.take() {
         input.write_all(rules.as_bytes()).context("nft")?;
     }
@@ -226,20 +226,25 @@ mod tests {
         run("ip", &["link", "add", &format!("trv-{id}-2"), "type", "veth", "peer", "name", &format!("p-{id}")])
             .unwrap();
         run("ip", &["netns", "add", &format!("trireme-{id}-n2")]).unwrap();
-        for table in
-            ["trireme", "kube-proxy", "trn"].map(|of| format!("{of}-{id}")).iter().chain([&format!("trireme-{other}")])
+        for table in ["trireme", "kube-proxy", "trn"]
+            .map(|prefix| format!("{prefix}-{id}"))
+            .iter()
+            .chain([&format!("trireme-{other}")])
         {
             run("nft", &["add", "table", "ip", table]).unwrap();
         }
-        let mut faults = Faults::default();
-        remove(&id, &mut faults);
-        faults.result().unwrap();
-        let left = format!("{:?} {:?} {}", links(), namespaces(), run("nft", &["list", "tables"]).unwrap());
-        assert!(left.contains(&format!("tri-{other}")) && left.contains(&format!("trireme-{other}")), "{left}");
-        assert!(!left.contains(&format!("-{id}")), "{left}");
-        let mut faults = Faults::default();
-        remove(&other, &mut faults);
-        remove(&id, &mut faults);
-        faults.result().unwrap();
+        let mut errors = Errors::default();
+        remove(&id, &mut errors);
+        errors.into_result().unwrap();
+        let remaining = format!("{:?} {:?} {}", links(), namespaces(), run("nft", &["list", "tables"]).unwrap());
+        assert!(
+            remaining.contains(&format!("tri-{other}")) && remaining.contains(&format!("trireme-{other}")),
+            "{remaining}"
+        );
+        assert!(!remaining.contains(&format!("-{id}")), "{remaining}");
+        let mut errors = Errors::default();
+        remove(&other, &mut errors);
+        remove(&id, &mut errors);
+        errors.into_result().unwrap();
     }
 }

@@ -16,9 +16,9 @@ use anyhow::{Context as _, ensure};
 
 use super::run;
 use crate::{
-    process::POLL,
+    process::POLL_INTERVAL,
     shell,
-    state::{RUN, State},
+    state::{RUN_DIR, State},
 };
 
 /// How long systemd may take to move this process into its scope.
@@ -29,9 +29,9 @@ pub(crate) fn register(state: &State) -> anyhow::Result<()> {
     if !Path::new("/run/systemd/system").is_dir() || !super::is_root() {
         return Ok(());
     }
-    let service = service(state);
+    let service = service_name(state);
     let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
-    write_stop_script(state, &stop_script(state, &binary)).context(RUN)?;
+    write_stop_script(state, &stop_script(state, &binary)).context(RUN_DIR)?;
     if !is_active(&service) {
         let script = stop_script_path(state);
         start(
@@ -42,7 +42,7 @@ pub(crate) fn register(state: &State) -> anyhow::Result<()> {
                 &["RemainAfterExit", "b", "true"],
                 &["CollectMode", "s", "inactive-or-failed"],
                 &["After", "as", "1", "network.target"],
-                &["RequiresMountsFor", "as", "2", plain_ancestor(state.root()), plain_ancestor(&binary)],
+                &["RequiresMountsFor", "as", "2", unquoted_ancestor(state.root()), unquoted_ancestor(&binary)],
                 &["ExecStop", "a(sasb)", "1", "/bin/sh", "2", "/bin/sh", &script.to_string_lossy(), "false"],
             ],
         )?;
@@ -52,40 +52,40 @@ pub(crate) fn register(state: &State) -> anyhow::Result<()> {
 
 /// Removes the service. Scopes disappear with their last process.
 pub(crate) fn unregister(state: &State) -> anyhow::Result<()> {
-    let (service, script) = (service(state), stop_script_path(state));
+    let (service, script) = (service_name(state), stop_script_path(state));
     // The script deletes itself before it runs `down`, and `down` empties it before it stops the service, so neither
     // waits for the other.
     if !script.exists() {
         return Ok(());
     }
-    write_stop_script(state, "").context(RUN)?;
+    write_stop_script(state, "").context(RUN_DIR)?;
     if is_active(&service) {
         run("systemctl", &["stop", &service])?;
     }
-    fs::remove_file(script).context(RUN)
+    fs::remove_file(script).context(RUN_DIR)
 }
 
 fn is_active(unit: &str) -> bool {
     run("systemctl", &["is-active", "--quiet", unit]).is_ok()
 }
 
-fn service(state: &State) -> String {
+fn service_name(state: &State) -> String {
     format!("trireme-{}.service", state.id())
 }
 
-/// The longest part of a path that needs no quoting. systemd mangles special characters in the properties of a transient
-/// unit when it reloads.
-fn plain_ancestor(path: &Path) -> &str {
-    let is_plain = |text: &&str| text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    path.ancestors().filter_map(Path::to_str).find(is_plain).unwrap_or("/")
+/// The longest part of a path that needs no quoting. systemd mangles special characters in the properties of a
+/// transient unit when it reloads.
+fn unquoted_ancestor(path: &Path) -> &str {
+    let needs_no_quoting = |text: &&str| text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
+    path.ancestors().filter_map(Path::to_str).find(needs_no_quoting).unwrap_or("/")
 }
 
 fn stop_script_path(state: &State) -> PathBuf {
-    state.run().with_extension("stop")
+    state.run_dir().with_extension("stop")
 }
 
 fn write_stop_script(state: &State, text: &str) -> io::Result<()> {
-    fs::create_dir_all(RUN)?;
+    fs::create_dir_all(RUN_DIR)?;
     let mut file =
         fs::File::options().create(true).write(true).truncate(true).mode(0o600).open(stop_script_path(state))?;
     file.write_all(text.as_bytes())
@@ -106,7 +106,7 @@ fn enter_scope(state: &State) -> anyhow::Result<()> {
             &["Description", "s", "Trireme processes"],
             &["PIDs", "au", "1", &std::process::id().to_string()],
             // Units stop in reverse order.
-            &["Before", "as", "1", &service(state)],
+            &["Before", "as", "1", &service_name(state)],
             // Implies OOMPolicy=continue, which older versions reject for scopes.
             &["Delegate", "b", "true"],
             &["TasksMax", "t", &u64::MAX.to_string()],
@@ -118,7 +118,7 @@ fn enter_scope(state: &State) -> anyhow::Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     while !fs::read_to_string("/proc/self/cgroup")?.contains(&scope) {
         ensure!(Instant::now() < deadline, "{scope} did not start within {} s", TIMEOUT.as_secs());
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     Ok(())
 }
@@ -136,9 +136,9 @@ mod tests {
 
     #[test]
     fn special_characters_are_quoted_for_the_shell_and_withheld_from_systemd() {
-        let state = State::lost(Path::new("/absent/it's ${HOME}")).unwrap();
+        let state = State::deleted(Path::new("/absent/it's ${HOME}")).unwrap();
         let script = stop_script(&state, Path::new("/my bin/trireme"));
         assert!(script.contains(r"'/my bin/trireme' down --state-dir '/absent/it'\''s ${HOME}' ||"), "{script}");
-        assert_eq!(plain_ancestor(state.root()), "/absent");
+        assert_eq!(unquoted_ancestor(state.root()), "/absent");
     }
 }

@@ -66,7 +66,7 @@ mod tests {
     use super::*;
     use crate::images::builtin::{IMAGES, add_file};
 
-    fn saved(manifest: &str) -> Vec<u8> {
+    fn docker_archive(manifest: &str) -> Vec<u8> {
         let mut archive = tar::Builder::new(Vec::new());
         add_file(&mut archive, "manifest.json", manifest.as_bytes(), 0o644).unwrap();
         add_file(&mut archive, "layer.tar", &[1; 4096], 0o644).unwrap();
@@ -79,7 +79,7 @@ mod tests {
 
     #[test]
     fn both_formats_are_read_with_or_without_gzip() {
-        let docker = saved(r#"[{"RepoTags": ["app:1", "app:2"]}]"#);
+        let docker = docker_archive(r#"[{"RepoTags": ["app:1", "app:2"]}]"#);
         assert_eq!(read(&docker[..]).unwrap(), ["app:1", "app:2"]);
         let gzipped = flate2::read::GzEncoder::new(&docker[..], flate2::Compression::fast());
         assert_eq!(read(gzipped).unwrap(), ["app:1", "app:2"]);
@@ -88,11 +88,11 @@ mod tests {
 
     #[test]
     fn unusable_archives_are_rejected_with_the_cause() {
-        let truncated = &saved(r#"[{"RepoTags": ["app:1"]}]"#)[..3000];
+        let truncated = &docker_archive(r#"[{"RepoTags": ["app:1"]}]"#)[..3000];
         for input in [b"", "password\n".repeat(200).as_bytes(), truncated] {
             assert_eq!(read(input).unwrap_err(), INVALID);
         }
-        assert!(read(&saved(r#"[{"RepoTags": null}]"#)[..]).unwrap_err().contains("names no image"));
+        assert!(read(&docker_archive(r#"[{"RepoTags": null}]"#)[..]).unwrap_err().contains("names no image"));
         assert!(read(&b"\x28\xb5\x2f\xfd"[..]).unwrap_err().contains("only gzip"));
     }
 }

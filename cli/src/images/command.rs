@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use super::{Loaded, builtin, docker, pool};
+use super::{LoadedImages, builtin, docker, pool};
 use crate::{state::State, terminal};
 
 /// The subcommands of `trireme image`.
@@ -102,27 +102,27 @@ impl Target {
     }
 
     fn local(directory: &Path) -> anyhow::Result<Self> {
-        let none = || format!("no node is running in {}", directory.display());
-        let state = State::existing(directory).with_context(none)?;
-        let instance = state.instance()?.with_context(none)?;
-        let sockets = instance.nodes.keys().map(|n| (*n, state.run().join(format!("containerd-{n}.sock"))));
+        let no_nodes = || format!("no node is running in {}", directory.display());
+        let state = State::existing(directory).with_context(no_nodes)?;
+        let instance = state.instance()?.with_context(no_nodes)?;
+        let sockets = instance.nodes.keys().map(|n| (*n, state.run_dir().join(format!("containerd-{n}.sock"))));
         let running: Vec<_> = sockets.filter(|(_, socket)| UnixStream::connect(socket).is_ok()).collect();
-        ensure!(!running.is_empty(), none());
+        ensure!(!running.is_empty(), no_nodes());
         Ok(Self::Local(state, running))
     }
 
     fn load(&self, archive: &mut dyn Read) -> anyhow::Result<()> {
         let (names, nodes) = match self {
-            Self::Compose(container) => return docker::load_through(container, archive),
-            Self::Pool(directory) => Loaded::under(directory).add(archive, || pool::distribute(directory))?,
+            Self::Compose(container) => return docker::load_via(container, archive),
+            Self::Pool(directory) => LoadedImages::new(directory).add(archive, || pool::distribute(directory))?,
             Self::Local(state, nodes) => {
-                let loaded = Loaded::under(state.root());
+                let loaded = LoadedImages::new(state.root());
                 let sync =
                     |(n, socket): &(u8, PathBuf)| loaded.sync(&state.node(*n), socket).map(|()| format!("node-{n}"));
                 loaded.add(archive, || nodes.iter().map(sync).collect())?
             }
         };
-        for name in names.iter().map(|name| terminal::plain(name)) {
+        for name in names.iter().map(|name| terminal::sanitize(name)) {
             terminal::line(format_args!("loaded {name} on {}", nodes.join(", ")))?;
             if name.ends_with(":latest") {
                 eprintln!(

@@ -8,12 +8,12 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use crate::program;
+use crate::binaries;
 
-/// Imports an uncompressed archive into the namespace that CRI uses. CRI unpacks an image on first use, with the node's own
-/// snapshotter.
+/// Imports an uncompressed archive into the namespace that CRI uses. CRI unpacks an image on first use, with the node's
+/// own snapshotter.
 pub(super) fn import(socket: &Path, mut archive: impl Read) -> anyhow::Result<()> {
-    let mut ctr = program::command("ctr");
+    let mut ctr = binaries::command("ctr");
     ctr.arg("--address").arg(socket).args(["--namespace=k8s.io", "images", "import", "--no-unpack", "-"]);
     ctr.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = ctr.spawn().context("failed to run ctr")?;

@@ -7,11 +7,11 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use crate::program;
+use crate::binaries;
 
 /// `$DOCKER` selects a compatible client, such as podman.
 fn docker(arguments: &[&str]) -> Command {
-    let mut command = program::command(std::env::var_os("DOCKER").unwrap_or_else(|| "docker".into()));
+    let mut command = binaries::command(std::env::var_os("DOCKER").unwrap_or_else(|| "docker".into()));
     command.args(arguments);
     command
 }
@@ -27,9 +27,9 @@ pub(super) fn save(image: &str, consume: impl FnOnce(&mut dyn Read) -> anyhow::R
     let image = with_tag(image);
     output(&["image", "inspect", "--", &image]).context("neither a file nor a local Docker image")?;
     let mut child = docker(&["save", "--", &image]).stdout(Stdio::piped()).spawn().context("failed to run docker")?;
-    let consumed = consume(&mut child.stdout.take().context("docker has no standard output")?);
+    let result = consume(&mut child.stdout.take().context("docker has no standard output")?);
     let status = child.wait()?;
-    consumed?;
+    result?;
     ensure!(status.success(), "docker save: {status}");
     Ok(())
 }
@@ -54,7 +54,7 @@ pub(super) fn node_container(project: &str) -> anyhow::Result<String> {
 }
 
 /// Runs `trireme image load` in a node container, which reaches the other nodes and prints the result.
-pub(super) fn load_through(container: &str, archive: &mut dyn Read) -> anyhow::Result<()> {
+pub(super) fn load_via(container: &str, archive: &mut dyn Read) -> anyhow::Result<()> {
     let mut command = docker(&["exec", "--interactive", container, "trireme", "image", "load", "-"]);
     let mut child = command.stdin(Stdio::piped()).spawn().context("failed to run docker")?;
     let copied = io::copy(archive, &mut child.stdin.take().context("docker has no standard input")?);

@@ -12,26 +12,27 @@ use sha2::{Digest as _, Sha256};
 
 use super::{archive, containerd};
 
-/// The directory of a cluster's loaded archives. Each is named `TIME-NAMES.tar`: when it was loaded, and a hash of its images' names.
+/// The directory of a cluster's loaded archives. Each is named `TIME-NAMES.tar`: when it was loaded, and a hash of its
+/// images' names.
 #[derive(Clone)]
-pub(crate) struct Loaded {
+pub(crate) struct LoadedImages {
     directory: PathBuf,
 }
 
-impl Loaded {
+impl LoadedImages {
     /// The archives of the cluster whose state directory, or whose nodes' shared directory, is `root`.
-    pub(crate) fn under(root: &Path) -> Self {
+    pub(crate) fn new(root: &Path) -> Self {
         Self { directory: root.join("loaded-images") }
     }
 
-    /// Stores an archive and calls `distribute`. If that succeeds, the archive replaces earlier ones with the same image names;
-    /// otherwise it is removed. Returns the names and the result of `distribute`.
+    /// Stores an archive and calls `distribute`. If that succeeds, the archive replaces earlier ones with the same
+    /// image names; otherwise it is removed. Returns the names and the result of `distribute`.
     pub(super) fn add<T>(
         &self,
         input: impl Read,
         distribute: impl FnOnce() -> anyhow::Result<T>,
     ) -> anyhow::Result<(BTreeSet<String>, T)> {
-        let _lock = crate::lock::take(&self.directory)?;
+        let _lock = crate::lock::acquire(&self.directory)?;
         let incoming = self.directory.join("incoming");
         let names = receive(input, &incoming).inspect_err(|_| drop(fs::remove_file(&incoming)))?;
         let suffix = format!("-{:.16x}.tar", Sha256::digest(serde_json::to_vec(&names)?));
@@ -51,9 +52,9 @@ impl Loaded {
         for path in self.archives()? {
             let marker = markers.join(path.file_stem().unwrap_or_default());
             if !marker.exists() {
-                let failed = || format!("failed to import {}", path.display());
-                containerd::import(socket, File::open(&path).with_context(failed)?).with_context(failed)?;
-                fs::create_dir_all(&markers).and_then(|()| fs::write(marker, "")).with_context(failed)?;
+                let import_error = || format!("failed to import {}", path.display());
+                containerd::import(socket, File::open(&path).with_context(import_error)?).with_context(import_error)?;
+                fs::create_dir_all(&markers).and_then(|()| fs::write(marker, "")).with_context(import_error)?;
             }
         }
         Ok(())
@@ -62,7 +63,7 @@ impl Loaded {
     fn archives(&self) -> anyhow::Result<Vec<PathBuf>> {
         match super::tar_files(&self.directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
-            listed => listed.with_context(|| self.directory.display().to_string()),
+            result => result.with_context(|| self.directory.display().to_string()),
         }
     }
 }
@@ -82,7 +83,7 @@ mod tests {
     #[test]
     fn only_a_successful_load_replaces_an_earlier_archive() {
         let root = tempfile::tempdir().unwrap();
-        let loaded = Loaded::under(root.path());
+        let loaded = LoadedImages::new(root.path());
         let [pause, echo] = [0, 1].map(|index| IMAGES[index].archive().unwrap());
         loaded.add(&pause[..], || Ok(())).unwrap();
         loaded.add(&echo[..], || Ok(())).unwrap();

@@ -15,7 +15,7 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-pub(crate) use self::loaded::Loaded;
+pub(crate) use self::loaded::LoadedImages;
 
 /// The archives in the directory that `--images` names: every `*.tar`.
 ///
@@ -23,9 +23,9 @@ pub(crate) use self::loaded::Loaded;
 /// The directory is unreadable or has no archives.
 pub(crate) fn archives(directory: Option<&Path>) -> anyhow::Result<Vec<PathBuf>> {
     let Some(directory) = directory else { return Ok(Vec::new()) };
-    let none = || format!("--images: no *.tar archives in {}", directory.display());
-    let archives = tar_files(directory).with_context(none)?;
-    ensure!(!archives.is_empty(), none());
+    let no_archives = || format!("--images: no *.tar archives in {}", directory.display());
+    let archives = tar_files(directory).with_context(no_archives)?;
+    ensure!(!archives.is_empty(), no_archives());
     Ok(archives)
 }
 

@@ -1,7 +1,7 @@
 //! Loading images on nodes that run in separate containers and share only a directory, as under Compose.
 //!
-//! Each node listens on a Unix socket in its own subdirectory. A connection makes it import the new archives and respond with
-//! `ok` or the error.
+//! Each node listens on a Unix socket in its own subdirectory. A connection makes it import the new archives and
+//! respond with `ok` or the error.
 
 use std::{
     fs,
@@ -12,13 +12,13 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use super::Loaded;
+use super::LoadedImages;
 
 const SOCKET: &str = "images.sock";
 const OK: &str = "ok";
 
 /// Imports the stored archives, then serves requests in the background until the process exits.
-pub(crate) fn serve(loaded: Loaded, node: &Path, containerd: &Path) -> anyhow::Result<()> {
+pub(crate) fn serve(loaded: LoadedImages, node: &Path, containerd: &Path) -> anyhow::Result<()> {
     let path = node.join(SOCKET);
     // The node's lock is held, so a socket here is stale.
     let _absent = fs::remove_file(&path);

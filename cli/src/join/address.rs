@@ -8,11 +8,11 @@ use http::Uri;
 const API_PORT: u16 = 6443;
 
 /// Parses `HOST[:PORT]` or an https URL. Without a scheme, the port defaults to 6443.
-pub(super) fn server(text: &str) -> Result<Uri, String> {
+pub(super) fn parse_server(text: &str) -> Result<Uri, String> {
     let invalid = || "expected HOST, HOST:PORT or https://HOST[:PORT]".to_owned();
     let url: Uri = text.parse().map_err(|_| invalid())?;
-    let is_plain = matches!(url.path(), "" | "/") && url.query().is_none() && !text.contains('@');
-    let host = url.host().filter(|host| is_plain && !host.is_empty()).ok_or_else(invalid)?;
+    let is_bare = matches!(url.path(), "" | "/") && url.query().is_none() && !text.contains('@');
+    let host = url.host().filter(|host| is_bare && !host.is_empty()).ok_or_else(invalid)?;
     let port = match url.scheme_str() {
         None => url.port_u16().unwrap_or(API_PORT),
         Some("https") => url.port_u16().unwrap_or(443),
@@ -32,9 +32,9 @@ pub(super) fn resolve(server: &Uri) -> anyhow::Result<Ipv4Addr> {
     addresses.find_map(|address| ipv4(address.ip())).with_context(|| format!("{name} has no IPv4 address"))
 }
 
-/// This machine's address as a node: the given one, or else the one from which it reaches the server.
-pub(super) fn of_node(given: Option<Ipv4Addr>, server: &Uri) -> anyhow::Result<Ipv4Addr> {
-    let address = match given {
+/// This machine's node IP: the configured one, or else the source address of its route to the server.
+pub(super) fn node_ip(configured: Option<Ipv4Addr>, server: &Uri) -> anyhow::Result<Ipv4Addr> {
+    let address = match configured {
         Some(address) => address,
         None => source_towards(resolve(server)?).context("no route to the API server")?,
     };
@@ -68,10 +68,10 @@ mod tests {
             ("api.example:7443", "api.example:7443"),
             ("https://api.example/", "api.example:443"),
         ] {
-            assert_eq!(authority(&server(text).unwrap()), expected);
+            assert_eq!(authority(&parse_server(text).unwrap()), expected);
         }
         for text in ["", "http://a:1", "https://a/path", "https://user:password@a", "a b"] {
-            assert!(server(text).is_err(), "{text}");
+            assert!(parse_server(text).is_err(), "{text}");
         }
     }
 }

@@ -14,15 +14,16 @@ use trireme_pki::Identity;
 use super::settings::{NodeSettings, STATE_DIR};
 use crate::{
     down, images, lock, multicall,
-    node::{self, Containerd, Parts, Ports},
-    process::{self, HIGH_PRIORITY, POLL, Process},
+    node::{self, Containerd, NodeConfig, Ports},
+    process::{self, HIGH_PRIORITY, POLL_INTERVAL, Process},
     setting::{self, Setting},
     shell,
     state::State,
     up,
 };
 
-/// The real name servers of a host whose /etc/resolv.conf names systemd-resolved, which Pods cannot reach.
+/// The file with the upstream name servers, on a host whose /etc/resolv.conf points to systemd-resolved, which Pods
+/// cannot reach.
 const RESOLVED_CONF: &str = "/run/systemd/resolve/resolv.conf";
 const DNS_PORT: u16 = 10_053;
 const DNS_HEALTH_PORT: u16 = 9153;
@@ -30,7 +31,7 @@ const DNS_HEALTH_PORT: u16 = 9153;
 /// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
-    /// The directory that `trireme join` prepared.
+    /// State directory created by `trireme join`.
     #[arg(long, value_name = "DIR", default_value = STATE_DIR)]
     state_dir: PathBuf,
 }
@@ -63,9 +64,9 @@ impl Flags {
         Ok(arguments)
     }
 
-    fn of(settings: &NodeSettings) -> anyhow::Result<Self> {
-        let line = std::iter::once("agent").chain(settings.flags.iter().map(String::as_str));
-        Self::try_parse_from(line).map_err(|error| anyhow!("invalid flags in node.json: {error}"))
+    fn from_settings(settings: &NodeSettings) -> anyhow::Result<Self> {
+        let args = std::iter::once("agent").chain(settings.flags.iter().map(String::as_str));
+        Self::try_parse_from(args).map_err(|error| anyhow!("invalid flags in node.json: {error}"))
     }
 }
 
@@ -85,76 +86,77 @@ pub(super) fn command(state: &State) -> String {
 
 /// Rejects options with which the node could not start.
 pub(super) fn check(state: &State, settings: &NodeSettings) -> anyhow::Result<()> {
-    let flags = Flags::of(settings)?;
+    let flags = Flags::from_settings(settings)?;
     images::archives(flags.images.as_deref())?;
-    let parts = parts(state, settings, &flags)?;
-    up::check_flags(&services(&parts, state, settings, &flags)?, &parts.binaries, &flags.set)
+    let config = node_config(state, settings, &flags)?;
+    up::check_flags(&services(&config, state, settings, &flags)?, &config.binaries, &flags.set)
 }
 
 /// Runs the node until SIGTERM or SIGINT. Then stops its Pods and reverts its changes to the host.
 pub(super) fn serve(state: &State) -> anyhow::Result<()> {
     let mut settings = NodeSettings::read(state)?.with_context(|| not_joined(state.root()))?;
     let fixed = settings.address_is_fixed.then_some(settings.address);
-    settings.address = super::address::of_node(fixed, &settings.server.parse()?)?;
-    let _lock = lock::try_take(state.root())?.context("this node is already running")?;
+    settings.address = super::address::node_ip(fixed, &settings.server.parse()?)?;
+    let _lock = lock::try_acquire(state.root())?.context("this node is already running")?;
     let node_certificate = settings.node_certificate();
     ensure!(node_certificate.is_valid(), "the node's certificate has expired; join again with a new token");
-    let flags = Flags::of(&settings)?;
+    let flags = Flags::from_settings(&settings)?;
     let archives = images::archives(flags.images.as_deref())?;
-    let parts = parts(state, &settings, &flags)?;
+    let config = node_config(state, &settings, &flags)?;
     // An agent that was killed has left its processes behind, with their ports.
     if !process::started_from(state.root())?.is_empty() {
         down::stop_joined_node(state)?;
     }
-    let services = services(&parts, state, &settings, &flags)?.into_iter().map(|p| p.marked(state)).collect();
-    let containerd = parts.containerd()?.marked(state);
+    let services = services(&config, state, &settings, &flags)?.into_iter().map(|p| p.with_state_dir(state)).collect();
+    let containerd = config.containerd()?.with_state_dir(state);
 
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-    let served = runtime.block_on(async {
+    let result = runtime.block_on(async {
         let _logging = trireme_telemetry::init(trireme_telemetry::Settings::new("agent"))?;
         let client = Client::new(Config::from_kubeconfig(settings.write_kubeconfig(state, &node_certificate)?, None)?)?;
-        let certificates: Vec<_> = agents(&settings).into_iter().map(|identity| certificate(state, identity)).collect();
+        let certificates: Vec<_> =
+            agent_identities(&settings).into_iter().map(|identity| certificate(state, identity)).collect();
         for certificate in &certificates {
             tokio::spawn(certificate.clone().keep_renewed(client.clone()));
         }
         let prepare = async {
-            images::import(&parts.socket, &archives)?;
+            images::import(&config.socket, &archives)?;
             while !certificates.iter().all(Certificate::is_valid) {
-                tokio::time::sleep(POLL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Ok(())
         };
-        node::supervise(containerd, &parts.socket, prepare, services).await
+        node::supervise(containerd, &config.socket, prepare, services).await
     });
     drop(runtime);
-    served.and(down::stop_joined_node(state))
+    result.and(down::stop_joined_node(state))
 }
 
-/// The services whose certificates the agent requests with the node's own.
-fn agents(settings: &NodeSettings) -> Vec<Identity> {
-    let all = Identity::node_agents().into_iter();
-    all.filter(|identity| settings.cluster.node_dns || *identity != Identity::dns()).collect()
+/// The identities whose certificates the agent requests, using the node's certificate.
+fn agent_identities(settings: &NodeSettings) -> Vec<Identity> {
+    let identities = Identity::node_agents().into_iter();
+    identities.filter(|identity| settings.cluster.node_dns || *identity != Identity::dns()).collect()
 }
 
 fn certificate(state: &State, identity: Identity) -> Certificate {
     Certificate { file: state.pki().join(format!("{}.pem", identity.file)), identity }
 }
 
-/// How a service reaches the API server.
+/// The flags that connect a service to the API server.
 fn client_flags(state: &State, settings: &NodeSettings, certificate: &Certificate) -> anyhow::Result<Vec<String>> {
     let mut flags = vec![format!("--kubeconfig={}", settings.write_kubeconfig(state, certificate)?.display())];
     flags.extend(settings.cluster.resources_endpoint.iter().map(|url| format!("--resources-endpoint={url}")));
     Ok(flags)
 }
 
-fn parts(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<Parts> {
+fn node_config(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<NodeConfig> {
     let client = |identity| client_flags(state, settings, &certificate(state, identity));
-    Ok(Parts {
+    Ok(NodeConfig {
         name: settings.name.clone(),
         address: settings.address,
         directory: state.node(1),
         kubelet_dir: settings.kubelet_dir.clone(),
-        socket: state.run().join("containerd-1.sock"),
+        socket: state.run_dir().join("containerd-1.sock"),
         binaries: multicall::link(state.root())?,
         instance: state.id(),
         cgroup: format!("/trireme-{}-n1", state.id()),
@@ -168,19 +170,24 @@ fn parts(state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Resul
         network_client: client(Identity::network())?,
         local_path_client: client(Identity::local_path())?,
         serving: None,
-        authority: settings.write_authority(state)?,
+        client_ca: settings.write_ca(state)?,
     })
 }
 
 /// Every process but containerd.
-fn services(parts: &Parts, state: &State, settings: &NodeSettings, flags: &Flags) -> anyhow::Result<Vec<Process>> {
+fn services(
+    config: &NodeConfig,
+    state: &State,
+    settings: &NodeSettings,
+    flags: &Flags,
+) -> anyhow::Result<Vec<Process>> {
     let cluster = &settings.cluster;
-    let mut kubelet = parts.kubelet(false);
+    let mut kubelet = config.kubelet(false);
     kubelet.niceness = HIGH_PRIORITY;
     if up::resolves_through_loopback() && Path::new(RESOLVED_CONF).exists() {
         kubelet.arguments.push(format!("--resolv-conf={RESOLVED_CONF}"));
     }
-    let mut processes = vec![parts.network(), kubelet, parts.proxy(), parts.local_path()];
+    let mut processes = vec![config.network(), kubelet, config.proxy(), config.local_path()];
     if cluster.node_dns {
         let mut arguments = client_flags(state, settings, &certificate(state, Identity::dns()))?;
         arguments.extend([
@@ -188,17 +195,17 @@ fn services(parts: &Parts, state: &State, settings: &NodeSettings, flags: &Flags
             format!("--bind-address={}", settings.address),
             format!("--port={DNS_PORT}"),
             format!("--cluster-dns={}", cluster.cluster_dns),
-            format!("--health-bind-address={}:{DNS_HEALTH_PORT}", parts.health_address),
+            format!("--health-bind-address={}:{DNS_HEALTH_PORT}", config.health_address),
         ]);
-        processes.push(parts.service("dns", DNS_HEALTH_PORT, arguments));
+        processes.push(config.service("dns", DNS_HEALTH_PORT, arguments));
     }
     let set = |service: &str, flag: &str, value: String| Setting { service: service.into(), flag: flag.into(), value };
-    let of_cluster = [
+    let cluster_settings = [
         set("network", "cluster-cidr", cluster.pod_cidr.clone()),
         set("proxy", "cluster-cidr", cluster.pod_cidr.clone()),
         set("kubelet", "cluster-dns", cluster.cluster_dns.to_string()),
     ];
-    setting::apply(&of_cluster, &mut processes)?;
+    setting::apply(&cluster_settings, &mut processes)?;
     setting::apply(&flags.set, &mut processes)?;
     Ok(processes)
 }

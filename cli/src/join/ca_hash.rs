@@ -44,9 +44,9 @@ mod tests {
 
     const CERTIFICATE: &str = include_str!("../../../crates/pki/testdata/rsa.crt");
 
-    /// From `openssl x509 -pubkey | openssl pkey -pubin -outform der | sha256sum`, as kubeadm's documentation has it.
+    /// From `openssl x509 -pubkey | openssl pkey -pubin -outform der | sha256sum`, as in kubeadm's documentation.
     #[test]
-    fn the_hash_is_kubeadms() {
+    fn hash_matches_kubeadm() {
         let expected = "sha256:47b9c4887491044e25f68c5ae8056f81442192c55a53eff4b2dcbadeebd81735";
         assert_eq!(CaHash::of(CERTIFICATE.as_bytes()).unwrap(), expected.parse().unwrap());
         assert!(CaHash::of(CERTIFICATE.repeat(2).as_bytes()).is_err());

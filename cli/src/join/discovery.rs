@@ -21,22 +21,23 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(super) struct Cluster {
     /// Authenticates with the token.
     pub(super) client: Client,
-    pub(super) authority: String,
+    pub(super) ca: String,
     pub(super) settings: ClusterSettings,
 }
 
 pub(super) async fn discover(server: &Uri, token: &Token, pinned: &CaHash) -> anyhow::Result<Cluster> {
     let name = address::authority(server);
     let unverified = Config { insecure_skip_tls_verify: true, ..Config::for_server(&server.to_string())? };
-    let published = read(&Client::new(unverified.clone())?, "kube-public", "cluster-info", "kubeconfig").await;
-    let published = published.map_err(|error| match error {
+    let cluster_info =
+        read_config_map(&Client::new(unverified.clone())?, "kube-public", "cluster-info", "kubeconfig").await;
+    let cluster_info = cluster_info.map_err(|error| match error {
         Error::Api(_) => {
             anyhow!("{name} does not accept new nodes; run `trireme token create` on its cluster: {error}")
         }
         error => anyhow!("failed to reach the API server at {name}: {error}"),
     })?;
-    let authority = authority(&published).with_context(|| format!("{name} publishes no valid CA"))?;
-    let hash = CaHash::of(authority.as_bytes())?;
+    let ca = inline_ca(&cluster_info).with_context(|| format!("{name} publishes no valid CA"))?;
+    let hash = CaHash::of(ca.as_bytes())?;
     ensure!(
         hash == *pinned,
         "the CA of {name} does not match --ca-hash, so this is another cluster or the connection is intercepted. The token was \
@@ -45,29 +46,30 @@ pub(super) async fn discover(server: &Uri, token: &Token, pinned: &CaHash) -> an
 
     let client = Client::new(Config {
         insecure_skip_tls_verify: false,
-        certificate_authority: Some(authority.clone().into_bytes()),
+        certificate_authority: Some(ca.clone().into_bytes()),
         tls_server_name: Some(SERVER_NAME.to_owned()),
         token: Some(trireme_client::Token::Fixed(token.to_string())),
         ..unverified
     })?;
-    let settings = read(&client, "kube-system", CONFIG_MAP, CONFIG_KEY).await.map_err(|error| match error {
-        Error::Api(status) if status.code() == 401 => {
-            anyhow!("token {} is invalid or has expired; create another with `trireme token create`", token.id)
-        }
-        error => anyhow!("failed to read the cluster's settings: {error}"),
-    })?;
+    let settings =
+        read_config_map(&client, "kube-system", CONFIG_MAP, CONFIG_KEY).await.map_err(|error| match error {
+            Error::Api(status) if status.code() == 401 => {
+                anyhow!("token {} is invalid or has expired; create another with `trireme token create`", token.id)
+            }
+            error => anyhow!("failed to read the cluster's settings: {error}"),
+        })?;
     let settings = serde_json::from_str(&settings).with_context(|| format!("invalid ConfigMap {CONFIG_MAP}"))?;
-    Ok(Cluster { client, authority, settings })
+    Ok(Cluster { client, ca, settings })
 }
 
-async fn read(client: &Client, namespace: &str, name: &str, key: &str) -> Result<String, Error> {
-    let map = tokio::time::timeout(TIMEOUT, client.namespaced::<ConfigMap>(namespace).get(name)).await;
-    let map = map.map_err(|_| Error::Config(format!("no response within {} s", TIMEOUT.as_secs())))??;
-    Ok(map.data.and_then(|mut data| data.remove(key)).unwrap_or_default())
+async fn read_config_map(client: &Client, namespace: &str, name: &str, key: &str) -> Result<String, Error> {
+    let config_map = tokio::time::timeout(TIMEOUT, client.namespaced::<ConfigMap>(namespace).get(name)).await;
+    let config_map = config_map.map_err(|_| Error::Config(format!("no response within {} s", TIMEOUT.as_secs())))??;
+    Ok(config_map.data.and_then(|mut data| data.remove(key)).unwrap_or_default())
 }
 
 /// Only inline data: the document is not trusted yet, and must not name a file of this machine.
-fn authority(document: &str) -> Option<String> {
+fn inline_ca(document: &str) -> Option<String> {
     let cluster = kubeconfig::File::parse(document.as_bytes()).ok()?.clusters.pop()?.cluster;
-    String::from_utf8(kubeconfig::either(&cluster.certificate_authority_data, "", "/".as_ref()).ok()??).ok()
+    String::from_utf8(kubeconfig::load_data_or_file(&cluster.certificate_authority_data, "", "/".as_ref()).ok()??).ok()
 }

@@ -1,8 +1,8 @@
 //! `trireme join`: makes this machine a node of a cluster that runs elsewhere.
 //!
-//! [`tokens`] prepares the cluster and prints the command. `join` verifies the cluster ([`discovery`]), exchanges the token for
-//! a node certificate, stores the [`settings`], and starts the [`agent`], as a systemd [`service`] where possible. The token is
-//! not stored.
+//! [`tokens`] prepares the cluster and prints the command. `join` verifies the cluster ([`discovery`]), exchanges the
+//! token for a node certificate, stores the [`settings`], and starts the [`agent`], as a systemd [`service`] where
+//! possible. The token is not stored.
 
 mod address;
 pub(crate) mod agent;
@@ -32,7 +32,7 @@ use self::{
     settings::{NodeSettings, STATE_DIR},
     token::Token,
 };
-use crate::{admin, lock, process::POLL, state::State, terminal, up};
+use crate::{admin, lock, process::POLL_INTERVAL, state::State, terminal, up};
 
 /// How long the controllers may take to approve and sign the node's certificate.
 const SIGNING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -42,7 +42,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Address of the API server.
-    #[arg(value_name = "HOST[:PORT]", value_parser = address::server)]
+    #[arg(value_name = "HOST[:PORT]", value_parser = address::parse_server)]
     server: Uri,
     /// Token from `trireme token create`.
     // Parsed later, because clap would print a value that it rejects.
@@ -54,7 +54,7 @@ pub(crate) struct Options {
     /// Name of the node [default: the previous name, else the hostname].
     #[arg(long, value_name = "NAME")]
     node_name: Option<String>,
-    /// Address at which the cluster reaches this machine [default: the one from which it reaches the API server].
+    /// IP address of this node [default: the source address of the route to the API server].
     #[arg(long, value_name = "IP")]
     node_ip: Option<Ipv4Addr>,
     /// Directory for the node's certificates, images and volumes.
@@ -82,7 +82,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let is_new = NodeSettings::read(&state)?.is_none_or(|previous| previous.name != settings.name);
     ensure!(
         !is_new || runtime.block_on(cluster.client.api::<Node>().get_opt(&settings.name))?.is_none(),
-        "the cluster already has a node named {0}; use --node-name, or `kubectl delete node {0}` if that machine is gone",
+        "the cluster already has a node named {0}; use --node-name, or `kubectl delete node {0}` if that machine no longer exists",
         settings.name
     );
     for warning in up::host_warnings(&[format!("trireme-{}", state.id())]) {
@@ -110,7 +110,7 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 
 /// Gets the node's certificate, and stores the settings.
 async fn register(state: &State, settings: &NodeSettings, client: &Client) -> anyhow::Result<()> {
-    let _lock = lock::try_take(state.root())?.context("this node is running; stop it before joining again")?;
+    let _lock = lock::try_acquire(state.root())?.context("this node is running; stop it before joining again")?;
     let issued = settings.node_certificate().obtain(client, SIGNING_TIMEOUT).await;
     issued.context("failed to get the node's certificate; check that the controllers are running")?;
     settings.discard_serving_certificate();
@@ -122,7 +122,7 @@ fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow:
     ensure!(state.instance()?.is_none(), "{root} holds a cluster of `trireme up`; use another --state-dir");
     let previous = NodeSettings::read(state)?;
     if let Some(previous) = &previous {
-        let is_same_cluster = CaHash::of(previous.authority.as_bytes())? == options.ca_hash;
+        let is_same_cluster = CaHash::of(previous.ca.as_bytes())? == options.ca_hash;
         ensure!(is_same_cluster, "{root} holds a node of another cluster; stop it and delete that directory first");
     }
     let (previous_name, previous_dir) = previous.map(|previous| (previous.name, previous.kubelet_dir)).unzip();
@@ -131,7 +131,7 @@ fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow:
         bail!("invalid node name {name:?}; choose one with --node-name: {problem}");
     }
     ensure!(!matches!(name.split('.').next(), Some("localhost" | "kubernetes")), "{name} is reserved; use --node-name");
-    let address = address::of_node(options.node_ip, &options.server)?;
+    let address = address::node_ip(options.node_ip, &options.server)?;
     let kubelet_dir = options.kubelet_dir.clone().or(previous_dir).unwrap_or_else(|| state.node(1).join("kubelet"));
     Ok(NodeSettings {
         version: settings::VERSION,
@@ -139,7 +139,7 @@ fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow:
         address,
         address_is_fixed: options.node_ip.is_some(),
         server: format!("https://{}", address::authority(&options.server)),
-        authority: cluster.authority.clone(),
+        ca: cluster.ca.clone(),
         cluster: cluster.settings.clone(),
         kubelet_dir: std::path::absolute(kubelet_dir).context("--kubelet-dir")?,
         flags: options.flags.to_arguments()?,
@@ -149,13 +149,14 @@ fn node_settings(options: &Options, state: &State, cluster: &Cluster) -> anyhow:
 async fn wait_until_ready(client: &Client, name: &str) -> anyhow::Result<()> {
     let deadline = Instant::now() + READY_TIMEOUT;
     loop {
-        let check = async { admin::condition(&client.get_json(&format!("/api/v1/nodes/{name}")).await?, "Ready") };
+        let check =
+            async { admin::check_condition(&client.get_json(&format!("/api/v1/nodes/{name}")).await?, "Ready") };
         match check.await {
             Ok(()) => return Ok(()),
             Err(error) if Instant::now() >= deadline => {
                 bail!("{name} has joined but is not ready: {error:#}\nSee `journalctl -u {}`.", service::UNIT)
             }
-            Err(_) => tokio::time::sleep(POLL * 10).await,
+            Err(_) => tokio::time::sleep(POLL_INTERVAL * 10).await,
         }
     }
 }

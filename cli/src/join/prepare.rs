@@ -15,7 +15,7 @@ use super::{
     settings::{CONFIG_KEY, CONFIG_MAP, ClusterSettings},
 };
 use crate::{
-    access::{Api, Content},
+    access::{Api, RequestBody},
     manifests,
     state::{self, State},
 };
@@ -23,13 +23,14 @@ use crate::{
 const RBAC: &[u8] = include_bytes!("rbac.yaml");
 const DEFAULT_POD_CIDR: &str = "10.244.0.0/16";
 
-/// What the user specified. Whatever is missing is kept from the previous token, or discovered.
+/// The values that the user specified. Missing ones are taken from the previous token's settings, or discovered.
 pub(super) struct Overrides {
     pub(super) pod_cidr: Option<String>,
     pub(super) resources_endpoint: Option<String>,
 }
 
-/// Applies everything but the token, and returns the cluster's CA. `local` is the state directory of a cluster on this host.
+/// Applies everything but the token, and returns the cluster's CA. `local` is the state directory of a cluster on this
+/// host.
 pub(super) async fn cluster(
     api: &Api,
     server: &Uri,
@@ -37,9 +38,8 @@ pub(super) async fn cluster(
     mut overrides: Overrides,
 ) -> anyhow::Result<String> {
     let root_ca = get(api, "/api/v1/namespaces/kube-public/configmaps/kube-root-ca.crt").await?;
-    let authority = root_ca.as_ref().and_then(|map| map["data"]["ca.crt"].as_str());
-    let authority =
-        authority.context("the cluster has not published its CA; check that the controllers are running")?;
+    let ca = root_ca.as_ref().and_then(|map| map["data"]["ca.crt"].as_str());
+    let ca = ca.context("the cluster has not published its CA; check that the controllers are running")?;
     if let Some(state) = local {
         mark_gateway(api, state, address::resolve(server)?).await?;
         let port = state.ports()?.get("resources").copied();
@@ -57,11 +57,11 @@ pub(super) async fn cluster(
         }
         apply(api, &object).await?;
     }
-    let cluster = json!({"server": server.to_string(), "certificate-authority-data": STANDARD.encode(authority)});
+    let cluster = json!({"server": server.to_string(), "certificate-authority-data": STANDARD.encode(ca)});
     let kubeconfig = json!({"apiVersion": "v1", "kind": "Config", "clusters": [{"name": "", "cluster": cluster}]});
     apply(api, &config_map("kube-public", "cluster-info", "kubeconfig", &kubeconfig)).await?;
     apply(api, &config_map("kube-system", CONFIG_MAP, CONFIG_KEY, &serde_json::to_value(settings)?)).await?;
-    Ok(authority.to_owned())
+    Ok(ca.to_owned())
 }
 
 /// The nodes, the DNS and the API endpoint of `trireme up` are on a private bridge, which others reach through node-1.
@@ -74,13 +74,13 @@ async fn mark_gateway(api: &Api, state: &State, address: Ipv4Addr) -> anyhow::Re
     );
     ensure!(
         !address.is_loopback(),
-        "the API server's name resolves to {address} here; give its IP address with --address"
+        "the API server's name resolves to {address} here; specify its IP address with --address"
     );
     state::write_atomically(&state.join_address(), format!("{address}\n").as_bytes())?;
     let patch = json!({"metadata": {"labels": {GATEWAY_LABEL: address}}});
-    let content = Content { kind: "application/merge-patch+json", body: patch.to_string().into_bytes() };
-    let reply = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(content)).await;
-    reply.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
+    let body = RequestBody { content_type: "application/merge-patch+json", body: patch.to_string().into_bytes() };
+    let response = api.call(Method::PATCH, "/api/v1/nodes/node-1", "application/json", Some(body)).await;
+    response.map(drop).map_err(|outcome| anyhow!("failed to label node-1: {outcome}"))
 }
 
 async fn settings(api: &Api, overrides: Overrides) -> anyhow::Result<ClusterSettings> {
@@ -101,11 +101,11 @@ async fn discover(api: &Api) -> anyhow::Result<ClusterSettings> {
         anyhow::Ok(service.and_then(|service| service["spec"]["clusterIP"].as_str()?.parse::<Ipv4Addr>().ok()))
     };
     let dns = cluster_ip("kube-system", "kube-dns").await?;
-    let first = cluster_ip("default", "kubernetes").await?.context("the Service kubernetes has no IPv4 address")?;
+    let api_ip = cluster_ip("default", "kubernetes").await?.context("the Service kubernetes has no IPv4 address")?;
     Ok(ClusterSettings {
         pod_cidr: DEFAULT_POD_CIDR.to_owned(),
         // By convention, the tenth address of the Service range.
-        cluster_dns: dns.unwrap_or_else(|| Ipv4Addr::from(u32::from(first).saturating_add(9))),
+        cluster_dns: dns.unwrap_or_else(|| Ipv4Addr::from(u32::from(api_ip).saturating_add(9))),
         node_dns: dns.is_none(),
         resources_endpoint: None,
     })
@@ -118,7 +118,7 @@ fn config_map(namespace: &str, name: &str, key: &str, value: &Value) -> Value {
 
 async fn get(api: &Api, path: &str) -> anyhow::Result<Option<Value>> {
     match api.get(path).await {
-        Ok(reply) => Ok(Some(reply.body)),
+        Ok(response) => Ok(Some(response.body)),
         Err(Outcome::Refused(status)) if status.code == 404 => Ok(None),
         Err(outcome) => Err(anyhow!("failed to read {path}: {outcome}")),
     }
@@ -135,7 +135,7 @@ pub(super) async fn apply(api: &Api, object: &Value) -> anyhow::Result<()> {
     };
     let resource = format!("{}s", kind.to_lowercase()).replace("policys", "policies");
     let path = format!("/{group}/{version}{scope}/{resource}/{name}?fieldManager=trireme&force=true");
-    let content = Content { kind: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
-    let reply = api.call(Method::PATCH, &path, "application/json", Some(content)).await;
-    reply.map(drop).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
+    let body = RequestBody { content_type: "application/apply-patch+yaml", body: object.to_string().into_bytes() };
+    let response = api.call(Method::PATCH, &path, "application/json", Some(body)).await;
+    response.map(drop).map_err(|outcome| anyhow!("failed to apply {kind} {name}: {outcome}"))
 }

@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_stay_single_words() {
+    fn paths_are_quoted_for_systemd() {
         let unit = unit("/opt/trireme".as_ref(), "/srv/my node/100%\n$HOME".as_ref());
         assert!(
             unit.contains("\nExecStart=/opt/trireme agent --state-dir \"/srv/my node/100%%\\n$$HOME\"\n"),

@@ -1,4 +1,4 @@
-//! What a joined node needs to know: the cluster's part, which a ConfigMap publishes, and its own, which it stores.
+//! A joined node's settings: the cluster-wide ones, published in a ConfigMap, and the node's own, stored on disk.
 
 use std::{
     net::Ipv4Addr,
@@ -44,7 +44,8 @@ pub(super) struct NodeSettings {
     pub(super) address_is_fixed: bool,
     pub(super) server: String,
     /// The cluster's CA, as PEM.
-    pub(super) authority: String,
+    #[serde(rename = "authority")]
+    pub(super) ca: String,
     pub(super) cluster: ClusterSettings,
     pub(super) kubelet_dir: PathBuf,
     /// The [`super::agent::Flags`] that `join` was given.
@@ -54,8 +55,8 @@ pub(super) struct NodeSettings {
 impl NodeSettings {
     pub(super) fn read(state: &State) -> anyhow::Result<Option<Self>> {
         let settings: Option<Self> = state::read_json(&file(state))?;
-        let newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
-        anyhow::ensure!(!newer, "{} was written by a newer version of Trireme", file(state).display());
+        let is_newer = settings.as_ref().is_some_and(|settings| settings.version > VERSION);
+        anyhow::ensure!(!is_newer, "{} was written by a newer version of Trireme", file(state).display());
         Ok(settings)
     }
 
@@ -80,7 +81,7 @@ impl NodeSettings {
         let cluster = serde_json::json!({
             "server": self.server,
             "tls-server-name": SERVER_NAME,
-            "certificate-authority": self.write_authority(state)?,
+            "certificate-authority": self.write_ca(state)?,
         });
         let kubeconfig = serde_json::json!({
             "apiVersion": "v1", "kind": "Config", "current-context": "trireme",
@@ -92,10 +93,10 @@ impl NodeSettings {
         state::write_json(&path, &kubeconfig).map(|()| path)
     }
 
-    pub(super) fn write_authority(&self, state: &State) -> anyhow::Result<PathBuf> {
+    pub(super) fn write_ca(&self, state: &State) -> anyhow::Result<PathBuf> {
         let path = state.pki().join("ca.crt");
         std::fs::create_dir_all(state.pki()).with_context(|| state.pki().display().to_string())?;
-        state::write_atomically(&path, self.authority.as_bytes()).map(|()| path)
+        state::write_atomically(&path, self.ca.as_bytes()).map(|()| path)
     }
 }
 

@@ -24,13 +24,13 @@ impl Token {
     }
 }
 
-/// The ID in a token, or in an ID.
+/// Extracts the ID from a full token or a bare ID.
 pub(super) fn id(text: &str) -> anyhow::Result<&str> {
-    let id = text.split('.').next().filter(|id| is_half(id, ID_LENGTH));
+    let id = text.split('.').next().filter(|id| is_valid_part(id, ID_LENGTH));
     id.ok_or_else(|| anyhow::anyhow!("a token's ID is 6 lowercase letters or digits; `trireme token list` shows them"))
 }
 
-fn is_half(text: &str, length: usize) -> bool {
+fn is_valid_part(text: &str, length: usize) -> bool {
     text.len() == length && text.bytes().all(|byte| ALPHABET.contains(&byte))
 }
 
@@ -39,7 +39,7 @@ impl FromStr for Token {
 
     fn from_str(text: &str) -> anyhow::Result<Self> {
         match text.trim().split_once('.') {
-            Some((id, secret)) if is_half(id, ID_LENGTH) && is_half(secret, SECRET_LENGTH) => {
+            Some((id, secret)) if is_valid_part(id, ID_LENGTH) && is_valid_part(secret, SECRET_LENGTH) => {
                 Ok(Self { id: id.to_owned(), secret: secret.to_owned() })
             }
             _ => anyhow::bail!("the token must be 6 and 16 lowercase letters or digits, with a dot between them"),
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_generated_token_parses_and_errors_do_not_quote_a_wrong_one() {
+    fn generated_token_parses_and_errors_do_not_leak_input() {
         let token = Token::generate().to_string();
         assert_eq!(token.parse::<Token>().unwrap().to_string(), token);
         assert_eq!(id(&token).unwrap(), &token[..6]);

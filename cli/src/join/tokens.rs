@@ -34,7 +34,7 @@ const GROUP: &str = "system:bootstrappers:trireme";
 /// The subcommands.
 #[derive(clap::Subcommand)]
 pub(crate) enum Command {
-    /// Creates a token, and prints the command with which a machine joins.
+    /// Creates a token and prints the `trireme join` command that uses it.
     Create(Create),
     /// Lists the tokens' IDs and expiry times.
     List(Target),
@@ -47,13 +47,13 @@ pub(crate) enum Command {
     },
 }
 
-/// Which cluster.
+/// Selects the cluster.
 #[derive(clap::Args)]
 pub(crate) struct Target {
     /// State directory of a cluster on this host [default: .trireme if it exists, else the cluster of the kubeconfig].
     #[arg(long, value_name = "DIR", conflicts_with_all = ["kubeconfig", "context"])]
     state_dir: Option<PathBuf>,
-    /// Kubeconfig of a cluster that runs elsewhere, such as one of the Helm chart.
+    /// Kubeconfig of a remote cluster, such as one installed with the Helm chart.
     #[arg(long, value_name = "FILE")]
     kubeconfig: Option<PathBuf>,
     /// Kubeconfig context to use.
@@ -66,18 +66,19 @@ pub(crate) struct Target {
 pub(crate) struct Create {
     #[command(flatten)]
     target: Target,
-    /// How long the token can be used to join; 0 means forever.
+    /// How long the token is valid; 0 means it never expires.
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = parse_duration)]
     ttl: Duration,
-    /// Where other machines reach the API server [default: the previous address, else this host's, or the kubeconfig's server].
+    /// API server address for other machines [default: the previous address, else this host's, or the kubeconfig's
+    /// server].
     #[arg(long, value_name = "HOST[:PORT]")]
     address: Option<String>,
-    /// The cluster's range of Pod addresses [default: the previous value, else 10.244.0.0/16].
+    /// Pod CIDR of the cluster [default: the previous value, else 10.244.0.0/16].
     #[arg(long, value_name = "CIDR")]
     pod_cidr: Option<Cidr>,
-    /// Where other machines reach the API server's gRPC port, which lets their spans join traces [default: the previous value,
-    /// or that of a cluster on this host].
-    #[arg(long, value_name = "HOST:PORT", value_parser = address::server)]
+    /// Address of the API server's gRPC endpoint for other machines, which lets their spans join traces [default: the
+    /// previous value, or that of a cluster on this host].
+    #[arg(long, value_name = "HOST:PORT", value_parser = address::parse_server)]
     resources_endpoint: Option<Uri>,
 }
 
@@ -122,8 +123,11 @@ async fn create(options: &Create) -> anyhow::Result<()> {
     let (api, local) = options.target.open().await?;
     // Nodes that have joined follow the gateway's address, so it changes only on request.
     let previous = local.as_ref().and_then(|state| std::fs::read_to_string(state.join_address()).ok());
-    let server =
-        advertised(options.address.as_deref().or(previous.as_deref().map(str::trim)), &api.server, local.is_some())?;
+    let server = advertised_url(
+        options.address.as_deref().or(previous.as_deref().map(str::trim)),
+        &api.server,
+        local.is_some(),
+    )?;
     let expiration = Some(options.ttl).filter(|ttl| !ttl.is_zero()).map(|ttl| Timestamp::now().checked_add(ttl));
     let expiration = expiration.transpose().context("--ttl is too long")?;
     let overrides = Overrides {
@@ -156,22 +160,22 @@ async fn create(options: &Create) -> anyhow::Result<()> {
 }
 
 /// The API server's URL for other machines. `current` is the one in the kubeconfig.
-fn advertised(given: Option<&str>, current: &Uri, is_local: bool) -> anyhow::Result<Uri> {
+fn advertised_url(specified: Option<&str>, current: &Uri, is_local: bool) -> anyhow::Result<Uri> {
     let port = current.port_u16().unwrap_or(443);
-    let text = match given {
+    let text = match specified {
         Some(host) if is_local && !host.contains(':') => format!("{host}:{port}"),
         Some(address) => address.to_owned(),
         None if is_local => {
             let address = trireme_service::reachable_address(None, IpAddr::V4(Ipv4Addr::UNSPECIFIED));
-            format!("{}:{port}", address.context("this host has no default route; give its address with --address")?)
+            format!("{}:{port}", address.context("this host has no default route; specify its address with --address")?)
         }
         None => format!("{}:{port}", current.host().unwrap_or_default()),
     };
-    let server = address::server(&text).map_err(|reason| anyhow!("--address: {reason}"))?;
+    let server = address::parse_server(&text).map_err(|reason| anyhow!("--address: {reason}"))?;
     let host = server.host().unwrap_or_default();
     let is_loopback =
         host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
-    ensure!(!is_loopback, "other machines cannot reach the API server at {text}; give its address with --address");
+    ensure!(!is_loopback, "other machines cannot reach the API server at {text}; specify its address with --address");
     Ok(server)
 }
 
@@ -187,8 +191,8 @@ async fn list(api: &Api) -> anyhow::Result<()> {
 
 /// Each token's ID and expiry. An invalid expiry is in the past, as it is for the API server.
 async fn tokens(api: &Api) -> anyhow::Result<Vec<(String, Option<Timestamp>)>> {
-    let reply = api.get(&format!("{SECRETS}?fieldSelector=type%3D{SECRET_TYPE}")).await;
-    let mut list = reply.map_err(|outcome| anyhow!("failed to list tokens: {outcome}"))?.body;
+    let response = api.get(&format!("{SECRETS}?fieldSelector=type%3D{SECRET_TYPE}")).await;
+    let mut list = response.map_err(|outcome| anyhow!("failed to list tokens: {outcome}"))?.body;
     // The parser's error could quote a token.
     let secrets: Vec<Secret> = serde_json::from_value(list["items"].take()).ok().context("invalid list of Secrets")?;
     let token = |secret: Secret| {
@@ -200,8 +204,8 @@ async fn tokens(api: &Api) -> anyhow::Result<Vec<(String, Option<Timestamp>)>> {
 }
 
 async fn delete(api: &Api, id: &str) -> anyhow::Result<()> {
-    let reply = api.call(Method::DELETE, &format!("{SECRETS}/bootstrap-token-{id}"), "application/json", None).await;
-    reply.map(drop).map_err(|outcome| anyhow!("failed to delete token {id}: {outcome}"))
+    let response = api.call(Method::DELETE, &format!("{SECRETS}/bootstrap-token-{id}"), "application/json", None).await;
+    response.map(drop).map_err(|outcome| anyhow!("failed to delete token {id}: {outcome}"))
 }
 
 #[cfg(test)]
@@ -210,13 +214,14 @@ mod tests {
 
     #[test]
     fn the_advertised_address_is_never_loopback() {
-        let advertised = |given, current: &str, is_local| {
-            let server = advertised(given, &current.parse().unwrap(), is_local).map_err(|error| error.to_string());
+        let advertised_url = |specified, current: &str, is_local| {
+            let server =
+                advertised_url(specified, &current.parse().unwrap(), is_local).map_err(|error| error.to_string());
             server.map(|server| address::authority(&server).to_owned())
         };
-        assert_eq!(advertised(Some("192.0.2.1"), "https://127.0.0.1:7001", true).unwrap(), "192.0.2.1:7001");
-        assert_eq!(advertised(Some("192.0.2.1"), "https://127.0.0.1:7001", false).unwrap(), "192.0.2.1:6443");
-        assert_eq!(advertised(None, "https://api.example", false).unwrap(), "api.example:443");
-        assert!(advertised(None, "https://127.0.0.1:7443", false).unwrap_err().contains("--address"));
+        assert_eq!(advertised_url(Some("192.0.2.1"), "https://127.0.0.1:7001", true).unwrap(), "192.0.2.1:7001");
+        assert_eq!(advertised_url(Some("192.0.2.1"), "https://127.0.0.1:7001", false).unwrap(), "192.0.2.1:6443");
+        assert_eq!(advertised_url(None, "https://api.example", false).unwrap(), "api.example:443");
+        assert!(advertised_url(None, "https://127.0.0.1:7443", false).unwrap_err().contains("--address"));
     }
 }

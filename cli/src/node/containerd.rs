@@ -56,13 +56,13 @@ impl FromStr for Handler {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wanted = || "NAME=TYPE, such as kata=io.containerd.kata.v2".to_owned();
-        let (name, shim) = text.split_once('=').ok_or_else(wanted)?;
+        let usage = || "NAME=TYPE, such as kata=io.containerd.kata.v2".to_owned();
+        let (name, shim) = text.split_once('=').ok_or_else(usage)?;
         // The name is a DNS label in a RuntimeClass, and both are quoted in the configuration.
         let is_label = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-');
         let is_type = shim.chars().all(|c| c.is_ascii_alphanumeric() || ".-_/".contains(c));
         if name.is_empty() || shim.is_empty() || !is_label || !is_type {
-            return Err(wanted());
+            return Err(usage());
         }
         if name == "runc" {
             return Err("the runc handler is built in".to_owned());
@@ -98,7 +98,7 @@ impl Containerd {
     }
 
     /// The part of the configuration that depends on the command line.
-    fn added(&self) -> anyhow::Result<String> {
+    fn extra(&self) -> anyhow::Result<String> {
         let path = toml_string(&self.registry_path()?)?;
         let mut text = format!("\n[plugins.\"io.containerd.grpc.v1.cri\".registry]\nconfig_path = {path}\n");
         if self.cgroup_driver == CgroupDriver::Systemd {
@@ -116,15 +116,15 @@ impl Containerd {
     /// The name and contents of the configuration file. The name depends on the options, so that changing one changes
     /// containerd's arguments and restarts it.
     pub(crate) fn configuration(&self, node: &Node<'_>) -> anyhow::Result<(String, String)> {
-        let added = self.added()?;
-        let name = match added == Self::default().added()? {
+        let extra = self.extra()?;
+        let name = match extra == Self::default().extra()? {
             true => "config.toml".to_owned(),
             false => {
-                let digest = Sha256::digest(added.as_bytes());
+                let digest = Sha256::digest(extra.as_bytes());
                 format!("config-{}.toml", digest.iter().take(3).map(|b| format!("{b:02x}")).collect::<String>())
             }
         };
-        Ok((name, node.configuration()? + &added))
+        Ok((name, node.configuration()? + &extra))
     }
 }
 
@@ -132,7 +132,7 @@ impl Containerd {
 pub(crate) struct Node<'a> {
     /// Images and containers.
     pub(crate) root: &'a Path,
-    /// The CRI socket. containerd's state directory is beside it.
+    /// The CRI socket. containerd's state directory is next to it.
     pub(crate) socket: &'a Path,
     /// The CNI configuration.
     pub(crate) cni: &'a Path,
@@ -253,8 +253,8 @@ mod tests {
 
     #[test]
     fn options_are_appended_and_change_the_file_name() {
-        let (plain, base) = configuration(&Containerd::default());
-        assert_eq!(plain, "config.toml");
+        let (default_name, base) = configuration(&Containerd::default());
+        assert_eq!(default_name, "config.toml");
         assert!(base.contains("conf_dir = \"/n/cni\"") && base.contains("state = \"/run/c\""), "{base}");
         let options = Containerd {
             registry_hosts: Some("/etc/containerd/certs.d".into()),
@@ -262,10 +262,10 @@ mod tests {
             ..Containerd::default()
         };
         let (name, text) = configuration(&options);
-        assert_ne!(name, plain);
-        let added = text.strip_prefix(base.strip_suffix(&Containerd::default().added().unwrap()).unwrap()).unwrap();
+        assert_ne!(name, default_name);
+        let extra = text.strip_prefix(base.strip_suffix(&Containerd::default().extra().unwrap()).unwrap()).unwrap();
         assert_eq!(
-            added,
+            extra,
             r#"
 [plugins."io.containerd.grpc.v1.cri".registry]
 config_path = "/etc/containerd/certs.d"
@@ -277,7 +277,7 @@ runtime_type = "io.containerd.kata.v2"
         assert_ne!(
             configuration(&Containerd { registry_hosts: None, ..options }).0,
             name,
-            "other options, another file"
+            "different options must produce a different file name"
         );
     }
 

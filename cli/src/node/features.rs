@@ -1,4 +1,4 @@
-//! Probes what the host offers a container runtime.
+//! Detects the host features that a container runtime needs.
 
 use std::{
     env, fs,

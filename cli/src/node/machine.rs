@@ -10,10 +10,10 @@ use std::{
 use anyhow::Context as _;
 use nix::mount::{MsFlags, mount};
 
-use crate::{host, process::POLL};
+use crate::{host, process::POLL_INTERVAL};
 
 /// Where cgroups are mounted.
-const CGROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
 /// How long other processes may take to leave this container's own cgroup.
 const DELEGATION_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,14 +34,14 @@ pub(crate) fn bind(source: &Path, target: &Path) -> anyhow::Result<()> {
 
 /// On cgroup v2, a cgroup with processes cannot enable controllers for its children. This moves the container's own
 /// processes into a leaf, so that Pods can be limited.
-pub(crate) fn make_room_for_cgroups() -> anyhow::Result<()> {
-    let root = Path::new(CGROUPS);
-    let is_root = fs::read_to_string("/proc/self/cgroup").is_ok_and(|own| own.trim_end() == "0::/");
-    if is_root && root.join("cgroup.controllers").exists() { make_room(root) } else { Ok(()) }
+pub(crate) fn delegate_cgroups() -> anyhow::Result<()> {
+    let root = Path::new(CGROUP_MOUNT);
+    let is_root = fs::read_to_string("/proc/self/cgroup").is_ok_and(|cgroup| cgroup.trim_end() == "0::/");
+    if is_root && root.join("cgroup.controllers").exists() { delegate(root) } else { Ok(()) }
 }
 
 /// Until the controllers are enabled, new processes such as health checks may enter the cgroup.
-fn make_room(root: &Path) -> anyhow::Result<()> {
+fn delegate(root: &Path) -> anyhow::Result<()> {
     let leaf = root.join("init");
     fs::create_dir_all(&leaf).with_context(|| leaf.display().to_string())?;
     let deadline = Instant::now() + DELEGATION_TIMEOUT;
@@ -49,11 +49,11 @@ fn make_room(root: &Path) -> anyhow::Result<()> {
         move_processes(root, &leaf)?;
         match enable_controllers(root) {
             Err(error) if error.raw_os_error() == Some(nix::libc::EBUSY) && Instant::now() < deadline => {
-                std::thread::sleep(POLL);
+                std::thread::sleep(POLL_INTERVAL);
                 continue;
             }
             // The kubelet retries for each Pod, controller by controller.
-            Err(error) => eprintln!("Pods may not be limited: {}: {error}", root.display()),
+            Err(error) => eprintln!("warning: Pod resource limits may not be enforced: {}: {error}", root.display()),
             Ok(()) => {}
         }
         return Ok(());
@@ -61,13 +61,14 @@ fn make_room(root: &Path) -> anyhow::Result<()> {
 }
 
 fn move_processes(from: &Path, to: &Path) -> anyhow::Result<()> {
-    let listed = fs::read_to_string(from.join("cgroup.procs")).context("the processes of this container")?;
+    let procs =
+        fs::read_to_string(from.join("cgroup.procs")).context("failed to list the processes of this container")?;
     // A process listed as 0 is not in this container yet, and cannot be moved from here.
-    for pid in listed.lines().filter(|pid| *pid != "0") {
+    for pid in procs.lines().filter(|pid| *pid != "0") {
         match fs::write(to.join("cgroup.procs"), pid) {
             // It has exited.
             Err(error) if error.raw_os_error() == Some(nix::libc::ESRCH) => {}
-            moved => moved.with_context(|| format!("cannot move process {pid} to {}", to.display()))?,
+            result => result.with_context(|| format!("cannot move process {pid} to {}", to.display()))?,
         }
     }
     Ok(())
@@ -76,12 +77,12 @@ fn move_processes(from: &Path, to: &Path) -> anyhow::Result<()> {
 /// Enables all of a cgroup's controllers for its children.
 fn enable_controllers(cgroup: &Path) -> std::io::Result<()> {
     let controllers = fs::read_to_string(cgroup.join("cgroup.controllers"))?;
-    let all: Vec<String> = controllers.split_whitespace().map(|controller| format!("+{controller}")).collect();
-    fs::write(cgroup.join("cgroup.subtree_control"), all.join(" "))
+    let directives: Vec<String> = controllers.split_whitespace().map(|controller| format!("+{controller}")).collect();
+    fs::write(cgroup.join("cgroup.subtree_control"), directives.join(" "))
 }
 
 /// Adds the address to the interface on its network, and announces it to the neighbours.
-pub(crate) fn take_address(address: Ipv4Addr) -> anyhow::Result<()> {
+pub(crate) fn assign_address(address: Ipv4Addr) -> anyhow::Result<()> {
     let text = address.to_string();
     let route = host::run("ip", &["-4", "-o", "route", "get", &text])?;
     let interface = interface(&route).with_context(|| format!("no route to {address}: {route}"))?;
@@ -98,8 +99,8 @@ pub(crate) fn take_address(address: Ipv4Addr) -> anyhow::Result<()> {
 /// Enables proxy ARP, so that hosts without routes to Pods, such as API servers, reach this node's Pods.
 fn enable_proxy_arp(interface: &str) -> anyhow::Result<()> {
     // By default the kernel delays a proxied response by up to 0.8 s.
-    let at_once = (format!("neigh/{interface}/proxy_delay"), "0");
-    for (setting, value) in [at_once, (format!("conf/{interface}/proxy_arp"), "1")] {
+    let no_delay = (format!("neigh/{interface}/proxy_delay"), "0");
+    for (setting, value) in [no_delay, (format!("conf/{interface}/proxy_arp"), "1")] {
         let file = Path::new("/proc/sys/net/ipv4").join(setting);
         fs::write(&file, value).with_context(|| file.display().to_string())?;
     }
@@ -116,9 +117,9 @@ mod tests {
 
     use super::*;
 
-    /// Where cgroup v2 is mounted, beside v1 or alone.
+    /// Where cgroup v2 is mounted, alongside v1 or alone.
     fn unified() -> Option<PathBuf> {
-        let candidates = [Path::new(CGROUPS).join("unified"), CGROUPS.into()];
+        let candidates = [Path::new(CGROUP_MOUNT).join("unified"), CGROUP_MOUNT.into()];
         candidates.into_iter().find(|mount| mount.join("cgroup.controllers").exists())
     }
 
@@ -128,14 +129,14 @@ mod tests {
     fn the_cgroups_of_pods_can_be_limited() {
         let unified = unified().expect("cgroup v2 is not mounted");
         // This controller is available on v2 even if the host's other controllers are on v1.
-        let _lacking = fs::write(unified.join("cgroup.subtree_control"), "+hugetlb");
+        let _unsupported = fs::write(unified.join("cgroup.subtree_control"), "+hugetlb");
         let root = unified.join(format!("trireme-room-{}", std::process::id()));
         fs::create_dir(&root).unwrap();
         let mut container = Command::new("sleep").arg("1000").spawn().unwrap();
         fs::write(root.join("cgroup.procs"), container.id().to_string()).unwrap();
         let read = |file: &str| fs::read_to_string(root.join(file)).unwrap();
 
-        make_room(&root).unwrap();
+        delegate(&root).unwrap();
         assert_eq!(read("cgroup.procs"), "");
         assert_eq!(read("init/cgroup.procs").trim(), container.id().to_string());
         assert_eq!(read("cgroup.subtree_control"), read("cgroup.controllers"));
@@ -146,12 +147,12 @@ mod tests {
         while root.exists() {
             assert!(Instant::now() < deadline);
             let _busy = fs::remove_dir(root.join("init")).and_then(|()| fs::remove_dir(&root));
-            std::thread::sleep(POLL);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     #[test]
-    fn the_interface_of_a_route() {
+    fn parses_the_interface_of_a_route() {
         assert_eq!(interface("10.87.255.1 dev eth0 src 10.87.0.5 uid 0 \\    cache "), Some("eth0"));
         assert_eq!(interface("10.0.0.1 via 10.87.0.1 dev eth1 src 10.87.0.5"), Some("eth1"));
         assert_eq!(interface("local 10.87.255.1 dev lo table local src 10.87.255.1"), Some("lo"));

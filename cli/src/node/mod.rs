@@ -1,12 +1,12 @@
 //! `trireme node`: runs a node in its own container, as in the Compose file. containerd, the network agent, the
 //! kubelet, the proxy and the volume provisioner share the container's network, and each is restarted when it exits.
 //!
-//! `trireme up` starts the same processes itself, separately; [`Parts`] builds the command lines for both.
+//! `trireme up` starts the same processes itself, separately; [`NodeConfig`] builds the command lines for both.
 
+mod config;
 mod containerd;
 pub(crate) mod features;
 mod machine;
-mod parts;
 mod pool;
 mod supervisor;
 
@@ -23,13 +23,13 @@ use trireme_pki::Pair;
 
 use self::supervisor::Supervised;
 pub(crate) use self::{
+    config::{NodeConfig, Ports, network_flags, proxy_flags},
     containerd::Containerd,
-    parts::{Parts, Ports, network_flags, proxy_flags},
     pool::Pool,
 };
 use crate::{
     cri, images, multicall,
-    process::{POLL, Process},
+    process::{POLL_INTERVAL, Process},
     setting::{self, Setting},
     terminal,
 };
@@ -40,9 +40,9 @@ const SOCKET: &str = "/run/containerd/containerd.sock";
 const CONTAINERD_TIMEOUT: Duration = Duration::from_secs(60);
 /// The resolver for Pods that use the node's (`dnsPolicy: Default`). This container's own resolver listens on loopback,
 /// which Pods cannot reach.
-const RESOLVERS: &str = "nameserver 10.96.0.10\n";
+const RESOLV_CONF: &str = "nameserver 10.96.0.10\n";
 
-/// Which node, and where its cluster is.
+/// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Address range of the node pool. The node takes the first free address, which determines its name and directory.
@@ -57,7 +57,7 @@ pub(crate) struct Options {
     /// The API server's gRPC endpoint, such as `https://api:6444`; without it, the kubeconfigs' server is used.
     #[arg(long)]
     resources_endpoint: Option<String>,
-    /// The cloud-controller's --instances-dir. The node is listed there while it runs, and waits to be initialized.
+    /// The cloud-controller's --instances-dir. The node registers there, and is tainted until it is initialized.
     #[arg(long, value_name = "DIR")]
     instances_dir: Option<PathBuf>,
     /// Mount the kubelet's root directory at this path. CSI drivers expect it at /var/lib/kubelet.
@@ -75,34 +75,35 @@ pub(crate) struct Options {
 
 /// Runs a node until SIGTERM or SIGINT, and then stops its Pods.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let (name, address, _lock) = options.pool.take(&options.dir)?;
+    let (name, address, _lock) = options.pool.acquire(&options.dir)?;
     if let Some(directory) = &options.kubelet_dir {
         machine::bind(&options.dir.join(&name).join("kubelet"), directory)?;
     }
     machine::share_mounts()?;
-    machine::make_room_for_cgroups()?;
-    machine::take_address(address)?;
+    machine::delegate_cgroups()?;
+    machine::assign_address(address)?;
     terminal::line(format_args!("starting node {name} at {address}"))?;
-    let parts = parts(options, &name, address)?;
+    let config = node_config(options, &name, address)?;
     if let Some(directory) = &options.instances_dir {
-        inventory::register(directory, &name, inventory::Entry { address, proxy_health_port: parts.ports.proxy })?;
+        inventory::register(directory, &name, inventory::Entry { address, proxy_health_port: config.ports.proxy })?;
     }
     let archives = images::archives(options.images.as_deref())?;
-    let kubelet = parts.kubelet(options.instances_dir.is_some());
-    let mut processes = [parts.containerd()?, parts.network(), kubelet, parts.proxy(), parts.local_path()];
+    let kubelet = config.kubelet(options.instances_dir.is_some());
+    let mut processes = [config.containerd()?, config.network(), kubelet, config.proxy(), config.local_path()];
     setting::apply(&options.set, &mut processes)?;
     let [containerd, others @ ..] = processes;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let prepare = async {
-        images::import(&parts.socket, &archives)?;
-        images::pool::serve(images::Loaded::under(&options.dir), &parts.directory, &parts.socket)
+        images::import(&config.socket, &archives)?;
+        images::pool::serve(images::LoadedImages::new(&options.dir), &config.directory, &config.socket)
     };
-    runtime.block_on(supervise(containerd, &parts.socket, prepare, others.into()))?;
+    runtime.block_on(supervise(containerd, &config.socket, prepare, others.into()))?;
     // Only after an orderly stop: a node that crashed has not been removed.
     options.instances_dir.as_ref().map_or(Ok(()), |directory| inventory::deregister(directory, &name))
 }
 
-/// Starts containerd, runs `prepare`, and keeps the services running until SIGTERM or SIGINT. Then stops them and the Pods.
+/// Starts containerd, runs `prepare`, and keeps the services running until SIGTERM or SIGINT. Then stops them and the
+/// Pods.
 pub(crate) async fn supervise(
     containerd: Process,
     socket: &Path,
@@ -118,8 +119,8 @@ pub(crate) async fn supervise(
         started.extend(services.into_iter().map(Supervised::start));
         std::future::pending().await
     };
-    let served = tokio::select! {
-        failed = serve => failed,
+    let result = tokio::select! {
+        failure = serve => failure,
         _ = terminate.recv() => Ok(()),
         _ = interrupt.recv() => Ok(()),
     };
@@ -130,10 +131,10 @@ pub(crate) async fn supervise(
         eprintln!("failed to stop Pods: {error:#}");
     }
     containerd.stop().await;
-    served
+    result
 }
 
-fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Parts> {
+fn node_config(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<NodeConfig> {
     let directory = options.dir.join(name);
     let file = |name: String| options.pki.join(name);
     let client = |identity: &str| {
@@ -142,12 +143,12 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         flags.extend(options.resources_endpoint.iter().map(|url| format!("--resources-endpoint={url}")));
         flags
     };
-    let resolvers = directory.join("resolv.conf");
-    std::fs::write(&resolvers, RESOLVERS).with_context(|| resolvers.display().to_string())?;
+    let resolv_conf = directory.join("resolv.conf");
+    std::fs::write(&resolv_conf, RESOLV_CONF).with_context(|| resolv_conf.display().to_string())?;
     let mut kubelet_client = client(&format!("kubelet-{name}"));
-    kubelet_client.push(format!("--resolv-conf={}", resolvers.display()));
+    kubelet_client.push(format!("--resolv-conf={}", resolv_conf.display()));
     let serving = format!("kubelet-{name}-server");
-    Ok(Parts {
+    Ok(NodeConfig {
         kubelet_dir: options.kubelet_dir.clone().unwrap_or_else(|| directory.join("kubelet")),
         name: name.to_owned(),
         address,
@@ -167,7 +168,7 @@ fn parts(options: &Options, name: &str, address: Ipv4Addr) -> anyhow::Result<Par
         network_client: client(if file("network.kubeconfig".to_owned()).exists() { "network" } else { "proxy" }),
         local_path_client: client("local-path"),
         serving: Some(Pair { cert: file(format!("{serving}.crt")), key: file(format!("{serving}.key")) }),
-        authority: file("ca.crt".to_owned()),
+        client_ca: file("ca.crt".to_owned()),
     })
 }
 
@@ -177,7 +178,7 @@ async fn wait_for_socket(socket: &Path) -> anyhow::Result<()> {
         if Instant::now() >= deadline {
             bail!("containerd is not serving after {} s", CONTAINERD_TIMEOUT.as_secs());
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

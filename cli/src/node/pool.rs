@@ -21,12 +21,12 @@ impl FromStr for Pool {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wanted = || "a range of 2 to 254 addresses, such as 10.87.255.0/27".to_owned();
-        let (network, prefix) = text.split_once('/').ok_or_else(wanted)?;
+        let usage = || "a range of 2 to 254 addresses, such as 10.87.255.0/27".to_owned();
+        let (network, prefix) = text.split_once('/').ok_or_else(usage)?;
         let (network, prefix): (Ipv4Addr, u8) =
-            (network.parse().map_err(|_| wanted())?, prefix.parse().map_err(|_| wanted())?);
-        let within = PREFIXES.contains(&prefix) && u32::from(network) & (u32::MAX >> prefix) == 0;
-        if within { Ok(Self { network, prefix }) } else { Err(wanted()) }
+            (network.parse().map_err(|_| usage())?, prefix.parse().map_err(|_| usage())?);
+        let is_valid = PREFIXES.contains(&prefix) && u32::from(network) & (u32::MAX >> prefix) == 0;
+        if is_valid { Ok(Self { network, prefix }) } else { Err(usage()) }
     }
 }
 
@@ -37,14 +37,14 @@ impl Pool {
         (1..u32::MAX >> self.prefix).map(move |n| (format!("node-{n}"), Ipv4Addr::from(u32::from(self.network) + n)))
     }
 
-    /// Takes the first node that no running process holds. Its directory is below the shared `directory`, and is its own
-    /// as long as the lock is held.
+    /// Acquires the first node that no running process holds. The caller owns the node's subdirectory of the shared
+    /// `directory` for as long as it holds the lock.
     ///
     /// # Errors
     /// All nodes are taken, or the directory cannot be created.
-    pub(crate) fn take(self, directory: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
+    pub(crate) fn acquire(self, directory: &Path) -> anyhow::Result<(String, Ipv4Addr, Lock)> {
         for (name, address) in self.nodes() {
-            if let Some(lock) = lock::try_take(&directory.join(&name))? {
+            if let Some(lock) = lock::try_acquire(&directory.join(&name))? {
                 return Ok((name, address, lock));
             }
         }
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_has_the_address_of_its_number() {
+    fn node_address_follows_from_its_number() {
         let pool: Pool = "10.87.255.0/27".parse().unwrap();
         let nodes: Vec<_> = pool.nodes().collect();
         assert_eq!(nodes.len(), 30);
@@ -72,7 +72,7 @@ mod tests {
     fn a_new_node_takes_the_first_free_name() {
         let directory = tempfile::tempdir().unwrap();
         let pool: Pool = "10.0.0.0/30".parse().unwrap();
-        let take = || pool.take(directory.path());
+        let take = || pool.acquire(directory.path());
         let (first, second) = (take().unwrap(), take().unwrap());
         assert_eq!((first.0.as_str(), second.0.as_str()), ("node-1", "node-2"));
         assert!(take().unwrap_err().to_string().contains("all 2 nodes"));

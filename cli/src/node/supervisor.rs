@@ -16,7 +16,7 @@ use crate::process::Process;
 /// The minimum time between two starts of a process.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
 /// How long a process may take to exit after SIGTERM.
-const GRACE: Duration = Duration::from_secs(10);
+const STOP_GRACE: Duration = Duration::from_secs(10);
 
 /// A process that is restarted whenever it exits.
 pub(crate) struct Supervised {
@@ -44,13 +44,13 @@ async fn supervise(process: Process, mut stopped: oneshot::Receiver<()>) {
         let started = Instant::now();
         match spawn(&process) {
             Ok(mut child) => tokio::select! {
-                exited = child.wait() => match exited {
+                result = child.wait() => match result {
                     Ok(status) => eprintln!("{} exited ({status}); restarting it", process.name),
                     Err(error) => eprintln!("{}: {error}", process.name),
                 },
                 _ = &mut stopped => return terminate(&process.name, child).await,
             },
-            Err(error) => eprintln!("cannot start {}: {error}", process.program.display()),
+            Err(error) => eprintln!("cannot start {}: {error}", process.binary.display()),
         }
         tokio::select! {
             () = tokio::time::sleep(RESTART_DELAY.saturating_sub(started.elapsed())) => {}
@@ -69,11 +69,11 @@ async fn terminate(name: &str, mut child: Child) {
     let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
     if let Some(pid) = pid {
         // If it has just exited, it still has to be reaped.
-        let _gone = kill(Pid::from_raw(pid), Signal::SIGTERM);
+        let _already_exited = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
-    if tokio::time::timeout(GRACE, child.wait()).await.is_err() {
-        eprintln!("{name} did not exit within {} s; killing it", GRACE.as_secs());
-        let _gone = child.kill().await;
+    if tokio::time::timeout(STOP_GRACE, child.wait()).await.is_err() {
+        eprintln!("{name} did not exit within {} s; killing it", STOP_GRACE.as_secs());
+        let _already_exited = child.kill().await;
     }
 }
 
@@ -82,17 +82,17 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::process::Ready;
+    use crate::process::ReadinessCheck;
 
     fn script(script: String) -> Process {
         Process {
             name: "script".into(),
-            program: "/bin/sh".into(),
+            binary: "/bin/sh".into(),
             arguments: vec!["-c".into(), script],
             environment: vec![],
             namespace: None,
             niceness: 0,
-            ready: Ready::Tcp(1),
+            ready: ReadinessCheck::Tcp(1),
         }
     }
 
@@ -112,10 +112,10 @@ mod tests {
     async fn a_process_is_restarted_until_it_is_stopped_gracefully() {
         let directory = tempfile::tempdir().unwrap();
         let log = directory.path().join("log");
-        let at = log.display();
+        let path = log.display();
         let supervised = Supervised::start(script(format!(
-            "trap 'echo end >> {at}; exit' TERM; echo start >> {at}; \
-             [ $(wc -l < {at}) -lt 2 ] && exit 1; while :; do sleep 0.05; done"
+            "trap 'echo end >> {path}; exit' TERM; echo start >> {path}; \
+             [ $(wc -l < {path}) -lt 2 ] && exit 1; while :; do sleep 0.05; done"
         )));
         assert_eq!(lines(&log, 2).await, ["start", "start"]);
         supervised.stop().await;

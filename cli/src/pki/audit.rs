@@ -3,7 +3,7 @@
 use std::{fs, path::Path};
 
 use anyhow::Context as _;
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
+use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pair, Pki};
 
 /// The default of the recorder's `--secure-port`.
 pub(super) const RECORDER_PORT: u16 = 4444;
@@ -19,7 +19,7 @@ pub(crate) fn configure(pki: &Pki, dir: &Path, host: &str, port: u16) -> anyhow:
     Kubeconfig {
         cluster: "recorder".to_owned(),
         server: format!("https://{host}:{port}/audit"),
-        authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
+        authority: pki.ca(CaName::Cluster).certificate().to_owned(),
         user: identity.common_name,
         credentials: Credentials::Certificate { cert, key },
     }

@@ -7,7 +7,7 @@ mod shares;
 use std::{fs, path::PathBuf};
 
 use anyhow::Context as _;
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pki, Usage};
+use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pki, Usage};
 
 use self::{
     secrets::{SecretOptions, Secrets},
@@ -15,7 +15,7 @@ use self::{
 };
 use crate::{bus, node::Pool, terminal};
 
-/// What to certify.
+/// The command line.
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Directory for the keys and certificates.
@@ -42,15 +42,15 @@ pub(crate) struct Options {
     /// Names and addresses of the NATS server. Also writes its configuration (`nats.conf`).
     #[arg(long, value_delimiter = ',')]
     bus_addresses: Vec<String>,
-    /// Names and addresses of the recorder. Also writes the audit policy, and the webhook configuration with which API
-    /// servers send audit events to port 4444 of the first.
+    /// Names and addresses of the recorder. Also writes the audit policy, and a webhook configuration that sends audit
+    /// events to port 4444 of the first address.
     #[arg(long, value_delimiter = ',')]
     recorder_addresses: Vec<String>,
     /// Names and addresses of PostgreSQL. Also generates its password (`database-password`).
     #[arg(long, value_delimiter = ',')]
     database_addresses: Vec<String>,
-    /// Also issue a client certificate in the group system:monitoring, and serving certificates for the metrics endpoints of
-    /// the scheduler, the controllers and the cloud-controller.
+    /// Also issue a client certificate in the group system:monitoring, and serving certificates for the metrics
+    /// endpoints of the scheduler, the controllers and the cloud-controller.
     #[arg(long)]
     monitoring: bool,
     /// Copy each service's files into its own directory below this one. Only the controllers get a CA's key.
@@ -62,7 +62,7 @@ pub(crate) struct Options {
 
 impl Options {
     fn member_names(&self) -> Vec<&str> {
-        self.store_members.iter().map(|member| split(member).0).collect()
+        self.store_members.iter().map(|member| split_address(member).0).collect()
     }
 }
 
@@ -92,16 +92,17 @@ async fn generate_in_secrets(options: &Options, name: &str) -> anyhow::Result<()
 
 fn generate(options: &Options) -> anyhow::Result<()> {
     let pki = Pki::open(&options.dir)?;
-    control_plane(&pki, &options.api_addresses)?;
+    issue_control_plane(&pki, &options.api_addresses)?;
     for member in &options.store_members {
-        let (name, addresses) = split(member);
+        let (name, addresses) = split_address(member);
         pki.issue(&Identity::store_member(name, &addresses))?;
     }
     let pool = options.node_pool.into_iter().flat_map(Pool::nodes);
-    let nodes = options.nodes.iter().map(|node| split(node)).map(|(name, addresses)| (name.to_owned(), addresses));
+    let nodes =
+        options.nodes.iter().map(|node| split_address(node)).map(|(name, addresses)| (name.to_owned(), addresses));
     for (name, addresses) in nodes.chain(pool.map(|(name, address)| (name, vec![address.to_string()]))) {
         pki.issue(&Identity::kubelet_server(&name, &addresses))?;
-        component(&pki, &options.dir, &options.server, &Identity::kubelet(&name))?;
+        issue_component(&pki, &options.dir, &options.server, &Identity::kubelet(&name))?;
     }
     pki.issue(&Identity::metrics_server_serving())?;
     for identity in [
@@ -115,7 +116,7 @@ fn generate(options: &Options) -> anyhow::Result<()> {
         Identity::cloud_controller(),
         Identity::recorder(),
     ] {
-        component(&pki, &options.dir, &options.server, &identity)?;
+        issue_component(&pki, &options.dir, &options.server, &identity)?;
     }
     if let Some(recorder) = options.recorder_addresses.first() {
         pki.issue(&Identity::recorder_serving(&options.recorder_addresses))?;
@@ -126,10 +127,10 @@ fn generate(options: &Options) -> anyhow::Result<()> {
         pki.database_password()?;
     }
     if options.monitoring {
-        monitoring(&pki)?;
+        issue_monitoring(&pki)?;
     }
     let admin_server = options.admin_server.as_ref().unwrap_or(&options.server);
-    admin(&pki, admin_server)?.write(&options.dir.join("admin.kubeconfig"))?;
+    admin_kubeconfig(&pki, admin_server)?.write(&options.dir.join("admin.kubeconfig"))?;
     if !options.bus_addresses.is_empty() {
         let members: Vec<String> = options.member_names().into_iter().map(str::to_owned).collect();
         let mut text = bus::configuration(&pki, "0.0.0.0:4222", &members, &options.bus_addresses)?;
@@ -139,20 +140,20 @@ fn generate(options: &Options) -> anyhow::Result<()> {
         fs::write(&file, text).with_context(|| file.display().to_string())?;
     }
     if options.shares.is_some() || options.secrets.secret.is_some() {
-        admin(&pki, &options.server)?.write(&options.dir.join("cli.kubeconfig"))?;
+        admin_kubeconfig(&pki, &options.server)?.write(&options.dir.join("cli.kubeconfig"))?;
     }
     Ok(())
 }
 
-/// The certificates with which Prometheus scrapes the services. It connects by address, so it verifies the name `localhost`,
-/// which the certificates of the API server and the store have too.
-fn monitoring(pki: &Pki) -> anyhow::Result<()> {
+/// The certificates with which Prometheus scrapes the services. It connects by address, so it verifies the name
+/// `localhost`, which the certificates of the API server and the store have too.
+fn issue_monitoring(pki: &Pki) -> anyhow::Result<()> {
     let client = Identity::user("trireme:monitoring", Some("system:monitoring"));
     pki.issue(&Identity { file: "monitoring".to_owned(), ..client })?;
     for service in ["scheduler", "controllers", "cloud-controller"] {
         pki.issue(&Identity {
             file: format!("{service}-metrics"),
-            authority: AuthorityName::Cluster,
+            authority: CaName::Cluster,
             common_name: format!("trireme-{service}"),
             organization: None,
             addresses: vec!["localhost".to_owned()],
@@ -163,7 +164,7 @@ fn monitoring(pki: &Pki) -> anyhow::Result<()> {
 }
 
 /// The certificates of the API server and of the operator.
-pub(crate) fn control_plane(pki: &Pki, api_addresses: &[String]) -> anyhow::Result<()> {
+pub(crate) fn issue_control_plane(pki: &Pki, api_addresses: &[String]) -> anyhow::Result<()> {
     pki.issue(&Identity::apiserver(api_addresses, "10.96.0.1", "cluster.local"))?;
     for identity in [
         Identity::apiserver_store_client(),
@@ -177,7 +178,7 @@ pub(crate) fn control_plane(pki: &Pki, api_addresses: &[String]) -> anyhow::Resu
 }
 
 /// A component's certificate and kubeconfig (`<file>.kubeconfig` in `dir`).
-pub(crate) fn component(
+pub(crate) fn issue_component(
     pki: &Pki,
     dir: &std::path::Path,
     server: &str,
@@ -188,7 +189,7 @@ pub(crate) fn component(
     Kubeconfig {
         cluster: "trireme".to_owned(),
         server: server.to_owned(),
-        authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
+        authority: pki.ca(CaName::Cluster).certificate().to_owned(),
         user: identity.common_name.clone(),
         credentials: Credentials::Certificate { cert: pair.cert, key: pair.key },
     }
@@ -196,28 +197,28 @@ pub(crate) fn component(
     Ok(file)
 }
 
-/// The kubeconfig of `admin` (system:masters), by token.
-pub(crate) fn admin(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
+/// The kubeconfig of `admin_kubeconfig` (system:masters), by token.
+pub(crate) fn admin_kubeconfig(pki: &Pki, server: &str) -> anyhow::Result<Kubeconfig> {
     Ok(Kubeconfig {
         cluster: "trireme".to_owned(),
         server: server.to_owned(),
-        authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
+        authority: pki.ca(CaName::Cluster).certificate().to_owned(),
         user: "admin".to_owned(),
         credentials: Credentials::Token(pki.admin_token()?),
     })
 }
 
-fn split(named: &str) -> (&str, Vec<String>) {
-    named.split_once('=').map_or((named, Vec::new()), |(name, address)| (name, vec![address.to_owned()]))
+fn split_address(entry: &str) -> (&str, Vec<String>) {
+    entry.split_once('=').map_or((entry, Vec::new()), |(name, address)| (name, vec![address.to_owned()]))
 }
 
 /// The options of a command line, for tests.
 #[cfg(test)]
-fn options(line: &[String]) -> Options {
+fn options(args: &[String]) -> Options {
     #[derive(clap::Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         options: Options,
     }
-    <Line as clap::Parser>::parse_from(line).options
+    <TestCli as clap::Parser>::parse_from(args).options
 }

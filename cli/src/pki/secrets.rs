@@ -1,8 +1,8 @@
-//! Keeps the PKI directory in Secrets of another cluster, for a control plane that runs in that cluster's Pods.
+//! Stores the PKI directory in Secrets of another cluster, for a control plane that runs in that cluster's Pods.
 //!
-//! One Secret has all files and is the only source. The Secret of each service has a copy of that service's share. The source is
-//! written first, and only over the version that was read, so that concurrent or interrupted runs never hand out keys of two
-//! different CAs.
+//! One Secret has all files and is the only source. The Secret of each service has a copy of that service's share. The
+//! source is written first, and only over the version that was read, so that concurrent or interrupted runs never hand
+//! out keys of two different CAs.
 
 use std::{
     collections::BTreeMap,
@@ -19,7 +19,7 @@ use trireme_diagnosis::Outcome;
 
 use super::shares::Share;
 use crate::{
-    access::{Access, Api, Content, escape},
+    access::{Access, Api, RequestBody, escape},
     terminal,
 };
 
@@ -30,15 +30,15 @@ type Files = BTreeMap<String, ByteString>;
 /// Which Secrets to use.
 #[derive(clap::Args)]
 pub(super) struct SecretOptions {
-    /// Keep the files in this Secret: restore --dir from it first, and update it afterwards. The cluster and the namespace are
-    /// those of the kubeconfig, or of the Pod that runs this command.
+    /// Store the files in this Secret: restore --dir from it first, and update it afterwards. The cluster and namespace
+    /// come from the kubeconfig, or from the Pod that runs this command.
     #[arg(long, value_name = "NAME")]
     pub(super) secret: Option<String>,
     /// Also copy the files of each of these services into the Secret NAME-SERVICE.
     #[arg(long, value_name = "SERVICE,…", value_delimiter = ',', requires = "secret")]
     pub(super) secret_shares: Vec<String>,
     /// Labels for the Secrets.
-    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', requires = "secret", value_parser = label)]
+    #[arg(long, value_name = "KEY=VALUE,…", value_delimiter = ',', requires = "secret", value_parser = parse_label)]
     secret_labels: Vec<(String, String)>,
 }
 
@@ -109,7 +109,9 @@ impl Secrets {
     async fn get(&self, name: &str) -> anyhow::Result<Option<Secret>> {
         match self.api.get(&format!("{}/{}", self.collection(), escape(name))).await {
             // The parser's error could quote a key.
-            Ok(reply) => serde_json::from_value(reply.body).map(Some).map_err(|_| anyhow!("{name} is not a Secret")),
+            Ok(response) => {
+                serde_json::from_value(response.body).map(Some).map_err(|_| anyhow!("{name} is not a Secret"))
+            }
             Err(Outcome::Refused(status)) if status.code == 404 => Ok(None),
             Err(outcome) => Err(anyhow!("failed to read Secret {name}: {outcome}")),
         }
@@ -128,14 +130,14 @@ impl Secrets {
             Some(current) if current == secret => return terminal::line(format_args!("secret/{name} unchanged")),
             Some(_) => (Method::PUT, format!("{}/{}", self.collection(), escape(name)), "updated"),
         };
-        let content = Content { kind: JSON, body: serde_json::to_vec(&secret)? };
-        let reply = self.api.call(method, &path, JSON, Some(content)).await;
-        reply.map_err(|outcome| anyhow!("failed to write Secret {name}: {outcome}"))?;
+        let body = RequestBody { content_type: JSON, body: serde_json::to_vec(&secret)? };
+        let response = self.api.call(method, &path, JSON, Some(body)).await;
+        response.map_err(|outcome| anyhow!("failed to write Secret {name}: {outcome}"))?;
         terminal::line(format_args!("secret/{name} {result}"))
     }
 }
 
-fn label(text: &str) -> Result<(String, String), String> {
+fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE")?;
     Ok((key.to_owned(), value.to_owned()))
 }
@@ -153,11 +155,11 @@ fn read_files(dir: &Path) -> anyhow::Result<Files> {
 fn write_files(dir: &Path, files: &Files) -> anyhow::Result<()> {
     fs::create_dir_all(dir).with_context(|| dir.display().to_string())?;
     ensure!(super::shares::file_names(dir)?.is_empty(), "{} must be empty to be restored from a Secret", dir.display());
-    for (name, ByteString(content)) in files {
+    for (name, ByteString(contents)) in files {
         ensure!(Path::new(name).file_name().is_some_and(|file| file == name.as_str()), "{name:?} is not a file name");
         let path = dir.join(name);
         let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path);
-        file.and_then(|mut file| file.write_all(content)).with_context(|| path.display().to_string())?;
+        file.and_then(|mut file| file.write_all(contents)).with_context(|| path.display().to_string())?;
     }
     Ok(())
 }
@@ -168,12 +170,12 @@ mod tests {
 
     use super::*;
 
-    fn files(name: &str, content: &str) -> Files {
-        Files::from([(name.to_owned(), ByteString(content.into()))])
+    fn files(name: &str, contents: &str) -> Files {
+        Files::from([(name.to_owned(), ByteString(contents.into()))])
     }
 
     #[test]
-    fn restored_files_are_private_and_replace_nothing() {
+    fn restored_files_are_private_and_never_overwrite() {
         let root = tempfile::tempdir().unwrap();
         let dir = root.path().join("pki");
         write_files(&dir, &files("ca.key", "first")).unwrap();

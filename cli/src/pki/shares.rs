@@ -1,8 +1,8 @@
 //! Which files each service gets, so that a compromised service exposes no identity but its own.
 //!
-//! There are three exceptions. Any node can start as any node of the pool, so all nodes share their identities. The store's
-//! members share theirs when they are Pods of one StatefulSet. And the controllers sign certificates and service account
-//! tokens, so they have both signing keys.
+//! There are three exceptions. Any node can start as any node of the pool, so all nodes share their identities. The
+//! store's members share theirs when they are Pods of one StatefulSet. And the controllers sign certificates and
+//! service account tokens, so they have both signing keys.
 
 use std::{fs, io, path::Path};
 
@@ -51,8 +51,8 @@ impl Share {
         Self { name: name.to_owned(), patterns: patterns.iter().map(|&pattern| pattern.to_owned()).collect() }
     }
 
-    fn store(name: &str, authorities: &[&str], members: &[&str]) -> Self {
-        let mut share = Self::new(name, authorities);
+    fn store(name: &str, ca_files: &[&str], members: &[&str]) -> Self {
+        let mut share = Self::new(name, ca_files);
         for member in members {
             share.patterns.extend([format!("store-{member}.crt"), format!("store-{member}.key")]);
         }
@@ -61,12 +61,12 @@ impl Share {
 
     /// The share of a name in `--secret-shares`. `store` is for all members, and has the CA of their metrics' clients.
     pub(super) fn for_secret(name: &str, members: &[&str]) -> anyhow::Result<Self> {
-        let known = || SHARES.iter().chain(SECRET_SHARES);
-        if let Some((_, patterns)) = known().find(|(service, _)| *service == name) {
+        let entries = || SHARES.iter().chain(SECRET_SHARES);
+        if let Some((_, patterns)) = entries().find(|(service, _)| *service == name) {
             return Ok(Self::new(name, patterns));
         }
         if name != "store" {
-            let names: Vec<&str> = known().map(|(service, _)| *service).collect();
+            let names: Vec<&str> = entries().map(|(service, _)| *service).collect();
             bail!("--secret-shares: unknown service {name:?}; expected store, {}", names.join(", "));
         }
         Ok(Self::store(name, &["store-ca.crt", "ca.crt"], members))
@@ -103,7 +103,7 @@ pub(super) fn file_names(dir: &Path) -> anyhow::Result<Vec<String>> {
 }
 
 fn replace(from: &Path, to: &Path) -> io::Result<()> {
-    if fs::read(to).is_ok_and(|present| fs::read(from).is_ok_and(|wanted| wanted == present)) {
+    if fs::read(to).is_ok_and(|existing| fs::read(from).is_ok_and(|desired| desired == existing)) {
         return Ok(());
     }
     let new = to.with_extension("new");
@@ -125,7 +125,7 @@ mod tests {
     fn only_the_controllers_get_a_ca_key() {
         let directory = tempfile::tempdir().unwrap();
         let (dir, shares) = (directory.path().join("pki"), directory.path().join("shares"));
-        let line = [
+        let args = [
             "pki",
             &format!("--dir={}", dir.display()),
             &format!("--shares={}", shares.display()),
@@ -137,8 +137,8 @@ mod tests {
             "--monitoring",
         ]
         .map(str::to_owned);
-        super::super::run(&super::super::options(&line)).unwrap();
-        super::super::run(&super::super::options(&line)).unwrap();
+        super::super::run(&super::super::options(&args)).unwrap();
+        super::super::run(&super::super::options(&args)).unwrap();
         let has = |service: &str, name: &str| names(&shares.join(service)).contains(name);
         for service in SHARES.iter().map(|(service, _)| *service).chain(["store-1", "store-2"]) {
             for secret in ["store-ca.key", "front-proxy-ca.key", "admin.kubeconfig"] {
@@ -166,7 +166,7 @@ mod tests {
         ] {
             assert!(has(service, name), "{service} lacks {name}");
         }
-        assert!(!has("store-1", "store-store-2.key"), "a member's key is its own");
+        assert!(!has("store-1", "store-store-2.key"), "a member must not get another member's key");
         for key in ["store-1/store-store-1.key", "controllers/ca.key"] {
             let mode = fs::metadata(shares.join(key)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{key}");
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stores_secret_has_all_members_keys_but_not_its_cas() {
+    fn store_secret_has_member_keys_but_no_ca_keys() {
         let store = Share::for_secret("store", &["a", "b"]).unwrap();
         assert!(store.contains("store-a.key") && store.contains("store-b.key") && store.contains("store-ca.crt"));
         assert!(!store.contains("store-ca.key") && !store.contains("ca.key"));

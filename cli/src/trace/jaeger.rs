@@ -13,7 +13,7 @@ use hyper_util::rt::TokioExecutor;
 use jiff::{SignedDuration, Timestamp};
 use serde_json::{Value, json};
 
-use super::{JAEGER, Span, otlp};
+use super::{DEFAULT_JAEGER_URL, Span, otlp};
 use crate::access::{Resource, escape};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,10 +31,10 @@ pub(super) struct Jaeger {
 
 impl Jaeger {
     /// Connects to `url`, or to the local Jaeger if there is one.
-    pub(super) async fn find(url: Option<&str>) -> anyhow::Result<Option<Self>> {
-        let jaeger = Self { url: url.unwrap_or(JAEGER).trim_end_matches('/').to_owned() };
-        let is_plain = jaeger.url.starts_with("http://") && !jaeger.url.contains('@');
-        ensure!(is_plain, "--jaeger (TRIREME_JAEGER) must be an http:// URL without credentials");
+    pub(super) async fn connect(url: Option<&str>) -> anyhow::Result<Option<Self>> {
+        let jaeger = Self { url: url.unwrap_or(DEFAULT_JAEGER_URL).trim_end_matches('/').to_owned() };
+        let is_supported = jaeger.url.starts_with("http://") && !jaeger.url.contains('@');
+        ensure!(is_supported, "--jaeger (TRIREME_JAEGER) must be an http:// URL without credentials");
         match (jaeger.get("services").await, url) {
             (Ok(Value::Object(_)), _) => Ok(Some(jaeger)),
             (_, None) => Ok(None),
@@ -52,22 +52,28 @@ impl Jaeger {
     /// The ID of the latest trace that wrote the object.
     ///
     /// Jaeger 2.13 ignores attributes in a v3 search, so this searches by operation and filters the results.
-    pub(super) async fn newest(&self, resource: &Resource, namespace: &str, name: &str) -> anyhow::Result<String> {
+    pub(super) async fn latest_trace_id(
+        &self,
+        resource: &Resource,
+        namespace: &str,
+        name: &str,
+    ) -> anyhow::Result<String> {
         let group_resource = resource.name();
         let mut attributes = BTreeMap::from([("k8s.resource", group_resource.as_str()), ("k8s.object.name", name)]);
         attributes.extend(resource.namespaced.then_some(("k8s.namespace.name", namespace)));
-        let listed = self.get("operations?service=apiserver").await?;
-        let operations = listed["operations"].as_array().into_iter().flatten().filter_map(|one| one["name"].as_str());
-        let mut newest = None;
+        let response = self.get("operations?service=apiserver").await?;
+        let operations =
+            response["operations"].as_array().into_iter().flatten().filter_map(|operation| operation["name"].as_str());
+        let mut latest = None;
         for operation in operations.filter(|name| is_write(name, &resource.plural)).collect::<BTreeSet<_>>() {
-            let found = self.get(&search(operation, &attributes)).await?;
+            let found = self.get(&search_path(operation, &attributes)).await?;
             for (span, raw) in otlp::spans(&found["result"]).filter(|(span, _)| span.name == operation) {
                 if attributes.iter().all(|(key, value)| otlp::attribute(raw, key) == Some(value)) {
-                    newest = newest.max(raw["traceId"].as_str().map(|id| (span.start, id.to_owned())));
+                    latest = latest.max(raw["traceId"].as_str().map(|id| (span.start, id.to_owned())));
                 }
             }
         }
-        newest.map(|(_, id)| id).with_context(|| format!("Jaeger has no recent trace of {} {name}", resource.kind))
+        latest.map(|(_, id)| id).with_context(|| format!("Jaeger has no recent trace of {} {name}", resource.kind))
     }
 
     /// Returns null for 404, which is also how Jaeger reports an empty result.
@@ -96,7 +102,7 @@ fn is_write(operation: &str, plural: &str) -> bool {
 }
 
 /// Sends each parameter under its current name and under the one that Jaeger 2.13 knows.
-fn search(operation: &str, attributes: &BTreeMap<&str, &str>) -> String {
+fn search_path(operation: &str, attributes: &BTreeMap<&str, &str>) -> String {
     let now = Timestamp::now();
     let parameters = [
         ("serviceName", "service_name", "apiserver".to_owned()),
@@ -116,7 +122,7 @@ mod tests {
     use super::*;
 
     /// Serves only `/api/v3` and, like Jaeger 2.13, ignores attributes in a search.
-    fn serve() -> String {
+    fn mock_jaeger() -> String {
         const OPERATION: &str = "PUT /api/v1/nodes/{name}";
         let write = |trace: &str, name: &str, start: &str| {
             let attributes = [("k8s.resource", "nodes"), ("k8s.object.name", name)];
@@ -145,14 +151,14 @@ mod tests {
 
     #[tokio::test]
     async fn the_latest_write_is_found_through_the_v3_api() {
-        let url = serve();
-        let jaeger = Jaeger::find(Some(&url)).await.unwrap().unwrap();
+        let url = mock_jaeger();
+        let jaeger = Jaeger::connect(Some(&url)).await.unwrap().unwrap();
         let mut nodes = Resource::default();
         nodes.plural = "nodes".into();
-        assert_eq!(jaeger.newest(&nodes, "default", "a").await.unwrap(), "new");
+        assert_eq!(jaeger.latest_trace_id(&nodes, "default", "a").await.unwrap(), "new");
         assert_eq!(jaeger.trace("new").await.unwrap().len(), 3);
         assert_eq!(jaeger.trace("unknown").await.unwrap(), []);
-        assert!(Jaeger::find(Some(&format!("{url}/wrong"))).await.is_err());
+        assert!(Jaeger::connect(Some(&format!("{url}/wrong"))).await.is_err());
     }
 
     #[test]

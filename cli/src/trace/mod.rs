@@ -1,11 +1,12 @@
 //! `trireme trace KIND/NAME`: prints the trace of an object's latest apply as a waterfall.
 //!
-//! `find.rs` finds the trace, `jaeger.rs` and `own.rs` fetch its spans, and `times.rs` and `waterfall.rs` format them.
+//! `find.rs` finds the trace, `jaeger.rs` and `in_memory.rs` fetch its spans, and `times.rs` and `waterfall.rs` format
+//! them.
 
 mod find;
+mod in_memory;
 mod jaeger;
 mod otlp;
-mod own;
 mod times;
 mod waterfall;
 
@@ -14,16 +15,16 @@ use std::path::PathBuf;
 use anyhow::{Context as _, bail};
 use serde::Serialize;
 use serde_json::json;
-use trireme_diagnosis::Answer;
+use trireme_diagnosis::Diagnosis;
 
 use crate::access::{Access, Api, Resource, Resources};
 use crate::terminal;
 use crate::why::{self, Output};
 
 /// Jaeger's default query address.
-const JAEGER: &str = "http://127.0.0.1:16686";
+const DEFAULT_JAEGER_URL: &str = "http://127.0.0.1:16686";
 
-/// What to show.
+/// The command line.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Options {
     /// The object, as `KIND/NAME` or `KIND NAME`.
@@ -73,40 +74,42 @@ pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
 }
 
 async fn show(options: &Options) -> anyhow::Result<()> {
-    let (kind, name) = why::named(&options.object)?;
-    let api = Api::open(&options.access).await.map_err(unreadable)?;
-    let resources = Resources::read(&api).await.map_err(unreadable)?;
-    let resource = resources.called(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
-    let waits = why::explain_one(&api, &resources, kind, name).await?;
-    let jaeger = jaeger::Jaeger::find(options.jaeger.as_deref().filter(|url| !url.is_empty())).await?;
-    let (id, spans, gap) = spans(options, &api, resource, name, jaeger.as_ref()).await?;
+    let (kind, name) = why::parse_object_ref(&options.object)?;
+    let api = Api::open(&options.access).await.map_err(api_error)?;
+    let resources = Resources::read(&api).await.map_err(api_error)?;
+    let resource = resources.by_name(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
+    let diagnosis = why::explain_one(&api, &resources, kind, name).await?;
+    let jaeger = jaeger::Jaeger::connect(options.jaeger.as_deref().filter(|url| !url.is_empty())).await?;
+    let (id, spans, gap) = fetch_spans(options, &api, resource, name, jaeger.as_ref()).await?;
     match options.output {
         Output::Json => {
             let components = times::by_service(&spans);
-            let all = json!({"trace": id, "spans": spans, "components": components, "gap": gap, "now": waits});
-            terminal::line(serde_json::to_string_pretty(&all)?)
+            let report = json!({"trace": id, "spans": spans, "components": components, "gap": gap, "now": diagnosis});
+            terminal::line(serde_json::to_string_pretty(&report)?)
         }
         Output::Text => {
-            let drawn = waterfall::draw(&spans, waterfall::width(), options.all);
+            let chart = waterfall::draw(&spans, waterfall::width(), options.all);
             let gap = gap.map(|gap| format!("\n{gap}")).unwrap_or_default();
-            terminal::line(terminal::plain(&format!("trace {id}{gap}\n\n{drawn}\n{}", now(&waits))))
+            terminal::line(terminal::sanitize(&format!("trace {id}{gap}\n\n{chart}\n{}", status_line(&diagnosis))))
         }
     }
 }
 
 /// Returns the trace ID, its spans by start time, and why some may be missing.
-async fn spans(
+async fn fetch_spans(
     options: &Options,
     api: &Api,
     resource: &Resource,
     name: &str,
     jaeger: Option<&jaeger::Jaeger>,
 ) -> anyhow::Result<(String, Vec<Span>, Option<String>)> {
-    let id = match (find::intent(api, resource, name).await.map_err(unreadable)?, jaeger) {
+    let id = match (find::intent_trace_id(api, resource, name).await.map_err(api_error)?, jaeger) {
         (Some(id), _) => id,
-        (None, Some(jaeger)) => jaeger.newest(resource, &api.namespace, name).await?,
+        (None, Some(jaeger)) => jaeger.latest_trace_id(resource, &api.namespace, name).await?,
         (None, None) => {
-            bail!("the API server reports no trace for this object and Jaeger is not at {JAEGER}; use --jaeger")
+            bail!(
+                "the API server reports no trace for this object and Jaeger is not at {DEFAULT_JAEGER_URL}; use --jaeger"
+            )
         }
     };
     let mut spans = match jaeger {
@@ -115,7 +118,7 @@ async fn spans(
     };
     let mut gap = None;
     if spans.is_empty() {
-        (spans, gap) = own::trace(api, &options.state_dir, &id).await?;
+        (spans, gap) = in_memory::trace(api, &options.state_dir, &id).await?;
     }
     if spans.is_empty() {
         bail!("trace {id} was not found; without Jaeger, only recent spans are available");
@@ -124,13 +127,13 @@ async fn spans(
     Ok((id, spans, gap))
 }
 
-fn now(waits: &Answer) -> String {
-    match waits.component {
-        trireme_diagnosis::Component::None => format!("status: {}", waits.sentence),
-        component => format!("status: blocked by {component} ({}): {}", waits.reason, waits.sentence),
+fn status_line(diagnosis: &Diagnosis) -> String {
+    match diagnosis.component {
+        trireme_diagnosis::Component::None => format!("status: {}", diagnosis.sentence),
+        component => format!("status: blocked by {component} ({}): {}", diagnosis.reason, diagnosis.sentence),
     }
 }
 
-fn unreadable(outcome: trireme_diagnosis::Outcome) -> anyhow::Error {
+fn api_error(outcome: trireme_diagnosis::Outcome) -> anyhow::Error {
     anyhow::anyhow!("{outcome}")
 }

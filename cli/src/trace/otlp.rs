@@ -8,7 +8,9 @@ use super::Span;
 pub(super) fn spans(traces: &Value) -> impl Iterator<Item = (Span, &Value)> {
     items(&traces["resourceSpans"]).flat_map(|group| {
         let service = attribute(&group["resource"], "service.name").unwrap_or_default();
-        items(&group["scopeSpans"]).flat_map(|scope| items(&scope["spans"])).map(move |raw| (span(service, raw), raw))
+        items(&group["scopeSpans"])
+            .flat_map(|scope| items(&scope["spans"]))
+            .map(move |raw| (decode_span(service, raw), raw))
     })
 }
 
@@ -21,7 +23,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 
-fn span(service: &str, raw: &Value) -> Span {
+fn decode_span(service: &str, raw: &Value) -> Span {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let nanos = |key: &str| raw[key].as_u64().or_else(|| raw[key].as_str()?.parse().ok()).unwrap_or_default();
     let (start, status) = (nanos("startTimeUnixNano"), &raw["status"]);

@@ -1,4 +1,4 @@
-//! Computes each component's own time: its spans minus the time spent waiting for children.
+//! Computes each component's self time: its spans minus the time spent waiting for children.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -15,32 +15,32 @@ pub(super) struct ComponentTime {
 
 /// The components by time taken, longest first. A component's concurrent work counts once.
 pub(super) fn by_service(spans: &[Span]) -> Vec<ComponentTime> {
-    let mut children: HashMap<&str, Vec<Part>> = HashMap::new();
+    let mut children: HashMap<&str, Vec<Interval>> = HashMap::new();
     for span in spans {
         children.entry(&span.parent).or_default().push((span.start, span.end()));
     }
-    let mut own: BTreeMap<&str, Vec<Part>> = BTreeMap::new();
+    let mut self_time: BTreeMap<&str, Vec<Interval>> = BTreeMap::new();
     for span in spans {
-        let inside = children.remove(span.id.as_str()).unwrap_or_default();
-        own.entry(&span.service).or_default().extend(between((span.start, span.end()), merged(inside)));
+        let child_intervals = children.remove(span.id.as_str()).unwrap_or_default();
+        self_time.entry(&span.service).or_default().extend(subtract((span.start, span.end()), merge(child_intervals)));
     }
-    let sum = |parts| merged(parts).into_iter().map(|(start, end)| end - start).sum();
-    let mut all: Vec<ComponentTime> = own
+    let sum = |intervals| merge(intervals).into_iter().map(|(start, end)| end - start).sum();
+    let mut totals: Vec<ComponentTime> = self_time
         .into_iter()
-        .map(|(service, parts)| ComponentTime { service: service.to_owned(), micros: sum(parts) })
+        .map(|(service, intervals)| ComponentTime { service: service.to_owned(), micros: sum(intervals) })
         .collect();
-    all.sort_by_key(|took| std::cmp::Reverse(took.micros));
-    all
+    totals.sort_by_key(|total| std::cmp::Reverse(total.micros));
+    totals
 }
 
 /// A time interval: its start and end.
-type Part = (u64, u64);
+type Interval = (u64, u64);
 
 /// Merges intervals into sorted, non-overlapping ones.
-fn merged(mut parts: Vec<Part>) -> Vec<Part> {
-    parts.sort_unstable();
-    let mut merged: Vec<Part> = Vec::new();
-    for (start, end) in parts {
+fn merge(mut intervals: Vec<Interval>) -> Vec<Interval> {
+    intervals.sort_unstable();
+    let mut merged: Vec<Interval> = Vec::new();
+    for (start, end) in intervals {
         match merged.last_mut() {
             Some(last) if start <= last.1 => last.1 = last.1.max(end),
             _ => merged.push((start, end)),
@@ -49,17 +49,17 @@ fn merged(mut parts: Vec<Part>) -> Vec<Part> {
     merged
 }
 
-/// The parts of an interval that `parts` do not cover. A child may start after its parent has ended.
-fn between((start, end): Part, parts: Vec<Part>) -> Vec<Part> {
-    let mut free = Vec::new();
+/// The parts of an interval that `intervals` do not cover. A child may start after its parent has ended.
+fn subtract((start, end): Interval, intervals: Vec<Interval>) -> Vec<Interval> {
+    let mut gaps = Vec::new();
     let mut from = start;
-    for (start, until) in parts.into_iter().filter(|(part, _)| *part < end) {
-        free.push((from, start.max(from)));
+    for (start, until) in intervals.into_iter().filter(|(child_start, _)| *child_start < end) {
+        gaps.push((from, start.max(from)));
         from = from.max(until);
     }
-    free.push((from.min(end), end));
-    free.retain(|(start, end)| start < end);
-    free
+    gaps.push((from.min(end), end));
+    gaps.retain(|(start, end)| start < end);
+    gaps
 }
 
 #[cfg(test)]
@@ -80,8 +80,8 @@ mod tests {
             span("c", "a", "store", 30, 40),
             span("d", "a", "controllers", 200, 50),
         ];
-        let took = by_service(&spans);
-        let times: Vec<(&str, u64)> = took.iter().map(|took| (took.service.as_str(), took.micros)).collect();
+        let totals = by_service(&spans);
+        let times: Vec<(&str, u64)> = totals.iter().map(|total| (total.service.as_str(), total.micros)).collect();
         assert_eq!(times, [("store", 60), ("controllers", 50), ("apiserver", 40)]);
     }
 }

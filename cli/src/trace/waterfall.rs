@@ -6,15 +6,15 @@ use std::fmt::Write as _;
 use super::{Span, times};
 
 /// The minimum width of the time axis.
-const NARROW: usize = 20;
+const MIN_AXIS_WIDTH: usize = 20;
 /// The widths of the service, name and duration columns.
-const SERVICE: usize = 12;
-const NAME: usize = 52;
-const DURATION: usize = 9;
-/// Leaf spans shorter than this fraction of the trace are omitted.
-const SHORT: u64 = 500;
-/// Steps within a service that get their own line.
-const STEPS: [&str; 2] = ["cri.", "nft "];
+const SERVICE_WIDTH: usize = 12;
+const NAME_WIDTH: usize = 52;
+const DURATION_WIDTH: usize = 9;
+/// Leaf spans shorter than the trace's duration divided by this are omitted.
+const SHORT_SPAN_DIVISOR: u64 = 500;
+/// Name prefixes of the spans within a service that get their own line.
+const STEP_PREFIXES: [&str; 2] = ["cri.", "nft "];
 
 /// The terminal's width.
 pub(super) fn width() -> usize {
@@ -25,75 +25,85 @@ pub(super) fn width() -> usize {
 pub(super) fn draw(spans: &[Span], width: usize, all: bool) -> String {
     let begin = spans.iter().map(|span| span.start).min().unwrap_or_default();
     let end = spans.iter().map(Span::end).max().unwrap_or_default();
-    let whole = (end - begin).max(1);
-    let axis = width.saturating_sub(SERVICE + NAME + DURATION + 4).max(NARROW);
-    let shown: Vec<Span> = if all { spans.to_vec() } else { outline(spans, whole / SHORT) };
+    let total = (end - begin).max(1);
+    let axis = width.saturating_sub(SERVICE_WIDTH + NAME_WIDTH + DURATION_WIDTH + 4).max(MIN_AXIS_WIDTH);
+    let visible: Vec<Span> = if all { spans.to_vec() } else { outline(spans, total / SHORT_SPAN_DIVISOR) };
     let mut text = String::new();
-    for (depth, span) in ordered(&shown) {
-        let name = cut(&format!("{}{}", "  ".repeat(depth.min(12)), name(&span.name)), NAME);
-        let bar = bar(span.start - begin, span.duration, whole, axis);
+    for (depth, span) in depth_first(&visible) {
+        let name = truncate(&format!("{}{}", "  ".repeat(depth.min(12)), short_name(&span.name)), NAME_WIDTH);
+        let bar = bar(span.start - begin, span.duration, total, axis);
         // Writing to a String cannot fail.
-        let _ = writeln!(text, "{:<SERVICE$} {name:<NAME$} {:>DURATION$} {bar}", span.service, duration(span.duration));
+        let _ = writeln!(
+            text,
+            "{:<SERVICE_WIDTH$} {name:<NAME_WIDTH$} {:>DURATION_WIDTH$} {bar}",
+            span.service,
+            format_duration(span.duration)
+        );
         if let Some(error) = span.error.as_ref().filter(|error| !error.is_empty()) {
-            let _ = writeln!(text, "{:<SERVICE$} {}! {error}", "", "  ".repeat(depth.min(12)));
+            let _ = writeln!(text, "{:<SERVICE_WIDTH$} {}! {error}", "", "  ".repeat(depth.min(12)));
         }
     }
     if spans.iter().all(|span| !span.parent.is_empty()) {
-        let _ = writeln!(text, "{:<SERVICE$} the root span is not available", "");
+        let _ = writeln!(text, "{:<SERVICE_WIDTH$} the root span is not available", "");
     }
-    let left_out = spans.len() - shown.len();
-    if left_out > 0 {
-        let _ = writeln!(text, "{:<SERVICE$} {left_out} more spans (use --all to show them)", "");
+    let omitted = spans.len() - visible.len();
+    if omitted > 0 {
+        let _ = writeln!(text, "{:<SERVICE_WIDTH$} {omitted} more spans (use --all to show them)", "");
     }
-    let _ = writeln!(text, "\ntotal {}; time by component:", duration(whole));
-    for took in times::by_service(spans) {
-        let _ = writeln!(text, "  {:<SERVICE$} {:>DURATION$}", took.service, duration(took.micros));
+    let _ = writeln!(text, "\ntotal {}; time by component:", format_duration(total));
+    for component in times::by_service(spans) {
+        let _ = writeln!(
+            text,
+            "  {:<SERVICE_WIDTH$} {:>DURATION_WIDTH$}",
+            component.service,
+            format_duration(component.micros)
+        );
     }
     text
 }
 
 /// Selects the spans that hand work to another component, and those that failed. Omits the store's spans, recorded
 /// Events and no-op reconciliations.
-fn outline(spans: &[Span], short: u64) -> Vec<Span> {
-    let known: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
-    let parent = |span: &Span| known.get(span.parent.as_str()).copied();
-    let causes: HashSet<&str> = spans.iter().map(|span| span.parent.as_str()).collect();
-    let is_shown = |span: &Span| {
-        let enters = parent(span).is_none_or(|parent| parent.service != span.service);
-        let is_step = STEPS.iter().any(|step| span.name.starts_with(step));
-        let is_idle = span.duration < short && !causes.contains(span.id.as_str());
-        let is_aside = span.service == "store" || span.name.ends_with("/events") || span.name == "watch.dispatch";
-        span.error.is_some() || (enters || is_step) && !is_idle && !is_aside
+fn outline(spans: &[Span], min_duration: u64) -> Vec<Span> {
+    let by_id: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
+    let parent = |span: &Span| by_id.get(span.parent.as_str()).copied();
+    let parent_ids: HashSet<&str> = spans.iter().map(|span| span.parent.as_str()).collect();
+    let is_visible = |span: &Span| {
+        let is_entry = parent(span).is_none_or(|parent| parent.service != span.service);
+        let is_step = STEP_PREFIXES.iter().any(|step| span.name.starts_with(step));
+        let is_idle = span.duration < min_duration && !parent_ids.contains(span.id.as_str());
+        let is_noise = span.service == "store" || span.name.ends_with("/events") || span.name == "watch.dispatch";
+        span.error.is_some() || (is_entry || is_step) && !is_idle && !is_noise
     };
-    let mut shown: Vec<Span> = spans.iter().filter(|span| is_shown(span)).cloned().collect();
-    let ids: HashSet<String> = shown.iter().map(|span| span.id.clone()).collect();
-    for span in &mut shown {
+    let mut visible: Vec<Span> = spans.iter().filter(|span| is_visible(span)).cloned().collect();
+    let ids: HashSet<String> = visible.iter().map(|span| span.id.clone()).collect();
+    for span in &mut visible {
         // The closest ancestor that is also shown.
-        let above = std::iter::successors(known.get(span.parent.as_str()).copied(), |span| parent(span));
-        let above = above.into_iter().find(|span| ids.contains(&span.id));
-        span.parent = above.map(|span| span.id.clone()).unwrap_or_default();
+        let ancestors = std::iter::successors(by_id.get(span.parent.as_str()).copied(), |span| parent(span));
+        let ancestor = ancestors.into_iter().find(|span| ids.contains(&span.id));
+        span.parent = ancestor.map(|span| span.id.clone()).unwrap_or_default();
     }
-    shown
+    visible
 }
 
 /// Shortens a request to its verb and resource: `POST deployments`, `PATCH pods/status`.
-fn name(name: &str) -> String {
-    let Some((verb, path)) = name.split_once(" /api") else { return name.to_owned() };
+fn short_name(short_name: &str) -> String {
+    let Some((verb, path)) = short_name.split_once(" /api") else { return short_name.to_owned() };
     let path = match path.split_once("/{namespace}/") {
         Some((_, path)) => path,
         // `/v1/nodes`, `s/storage.k8s.io/v1/storageclasses`
         None => path.splitn(if path.starts_with('s') { 4 } else { 3 }, '/').last().unwrap_or(path),
     };
-    format!("{verb} {}", path.replace("/{name}", ""))
+    format!("{verb} {}", path.replace("/{short_name}", ""))
 }
 
 /// Orders every span after its parent, with its depth. Orphans are at the top level.
-fn ordered(spans: &[Span]) -> Vec<(usize, &Span)> {
-    let known: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
+fn depth_first(spans: &[Span]) -> Vec<(usize, &Span)> {
+    let by_id: HashMap<&str, &Span> = spans.iter().map(|span| (span.id.as_str(), span)).collect();
     let mut children: HashMap<&str, Vec<&Span>> = HashMap::new();
     let mut stack = Vec::new();
     for span in spans {
-        if known.contains_key(span.parent.as_str()) {
+        if by_id.contains_key(span.parent.as_str()) {
             children.entry(&span.parent).or_default().push(span);
         } else {
             stack.push((0, span));
@@ -103,20 +113,20 @@ fn ordered(spans: &[Span]) -> Vec<(usize, &Span)> {
     let mut ordered = Vec::new();
     while let Some((depth, span)) = stack.pop() {
         ordered.push((depth, span));
-        let below = children.remove(span.id.as_str()).unwrap_or_default();
-        stack.extend(below.into_iter().rev().map(|child| (depth + 1, child)));
+        let direct_children = children.remove(span.id.as_str()).unwrap_or_default();
+        stack.extend(direct_children.into_iter().rev().map(|child| (depth + 1, child)));
     }
     ordered
 }
 
-fn bar(start: u64, duration: u64, whole: u64, axis: usize) -> String {
-    let column = |at: u64| usize::try_from(u128::from(at) * axis as u128 / u128::from(whole)).unwrap_or(axis);
+fn bar(start: u64, duration: u64, total: u64, axis: usize) -> String {
+    let column = |at: u64| usize::try_from(u128::from(at) * axis as u128 / u128::from(total)).unwrap_or(axis);
     let from = column(start).min(axis - 1);
     let to = column(start + duration).clamp(from + 1, axis);
     format!("{}{}", " ".repeat(from), "█".repeat(to - from))
 }
 
-fn cut(text: &str, width: usize) -> String {
+fn truncate(text: &str, width: usize) -> String {
     if text.chars().count() <= width {
         return text.to_owned();
     }
@@ -124,7 +134,7 @@ fn cut(text: &str, width: usize) -> String {
     format!("{head}…")
 }
 
-fn duration(micros: u64) -> String {
+fn format_duration(micros: u64) -> String {
     match micros {
         0..1_000 => format!("{micros} µs"),
         1_000..1_000_000 => format!("{}.{} ms", micros / 1_000, micros % 1_000 / 100),
@@ -150,19 +160,19 @@ mod tests {
     }
 
     #[test]
-    fn causes_come_before_what_follows_and_bars_lie_in_time() {
+    fn parents_precede_children_and_bars_match_timing() {
         let spans = [
             span("apply", "", "apiserver", 1_000, 500_000),
             span("authorize", "apply", "apiserver", 1_100, 10),
             span("txn", "apply", "store", 2_000, 250_000),
             span("reconcile", "txn", "controllers", 501_000, 500_000),
         ];
-        let drawn = draw(&spans, 0, false);
-        let lines: Vec<&str> = drawn.lines().collect();
-        assert!(lines[0].starts_with("apiserver    apply ") && lines[0].ends_with(" 500.0 ms ██████████"), "{drawn}");
-        assert!(lines[1].starts_with("controllers    reconcile "), "{drawn}");
-        assert!(lines[1].ends_with(" 500.0 ms           ██████████"), "{drawn}");
-        assert!(lines[2].contains("2 more spans"), "{drawn}");
+        let chart = draw(&spans, 0, false);
+        let lines: Vec<&str> = chart.lines().collect();
+        assert!(lines[0].starts_with("apiserver    apply ") && lines[0].ends_with(" 500.0 ms ██████████"), "{chart}");
+        assert!(lines[1].starts_with("controllers    reconcile "), "{chart}");
+        assert!(lines[1].ends_with(" 500.0 ms           ██████████"), "{chart}");
+        assert!(lines[2].contains("2 more spans"), "{chart}");
         assert!(draw(&spans, 0, true).contains("  authorize "));
     }
 
@@ -174,7 +184,7 @@ mod tests {
             ("PUT /api/v1/nodes/{name}", "PUT nodes"),
             ("reconcile deployment default/web", "reconcile deployment default/web"),
         ] {
-            assert_eq!(name(long), short);
+            assert_eq!(short_name(long), short);
         }
     }
 }

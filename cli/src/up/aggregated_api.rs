@@ -1,4 +1,5 @@
-//! Makes sure that `up` leaves no unavailable aggregated API behind: it would degrade discovery and block namespace deletion.
+//! Makes sure that `up` leaves no unavailable aggregated API behind: it would degrade discovery and block namespace
+//! deletion.
 
 use anyhow::ensure;
 use serde_json::Value;
@@ -24,9 +25,9 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// Waits for the server's API if it is among `started`. If it is not running, removes the APIServices that it left when
-    /// it was killed.
-    pub(super) async fn settle(
+    /// Waits for the server's API if it is among `started`. If it is not running, removes the APIServices that it left
+    /// when it was killed.
+    pub(super) async fn wait_or_clean_up(
         &self,
         api: &Admin,
         started: &[&Process],
@@ -34,7 +35,8 @@ impl Server {
         screen: &Screen,
     ) -> anyhow::Result<()> {
         if started.iter().any(|process| process.name == self.name) {
-            let available = ready::until(self.group, started, state, TIMEOUT, async || self.available(api).await);
+            let available =
+                ready::poll_until(self.group, started, state, TIMEOUT, async || self.check_available(api).await);
             return screen.step_async(self.group, available).await;
         }
         if process::pid(state, self.name)?.is_none() {
@@ -47,12 +49,12 @@ impl Server {
     }
 
     /// Discovery lags behind the Available condition, so this checks both.
-    async fn available(&self, api: &Admin) -> anyhow::Result<()> {
+    async fn check_available(&self, api: &Admin) -> anyhow::Result<()> {
         let discovery = api.discovery().await?;
         let group = items(&discovery["items"]).find(|group| group["metadata"]["name"] == self.group);
         let versions = &group.unwrap_or(&Value::Null)["versions"];
         for api_service in self.api_services(api).await? {
-            admin::condition(&api_service, "Available")?;
+            admin::check_condition(&api_service, "Available")?;
             let version = &api_service["spec"]["version"];
             let is_current = |found: &Value| found["version"] == *version && found["freshness"] == "Current";
             ensure!(items(versions).any(is_current), "version {version} is not in discovery yet");

@@ -1,12 +1,12 @@
-//! The cloud-controller's process. Its load balancers use the upper half of the bridge's network, so clusters that run side
-//! by side never share an address, and the routes disappear with the bridge.
+//! The cloud-controller's process. Its load balancers use the upper half of the bridge's network, so clusters that run
+//! side by side never share an address, and the routes disappear with the bridge.
 
 use std::net::Ipv4Addr;
 
 use trireme_pki::Identity;
 
 use super::{database, node::Node, services::Plan};
-use crate::process::{Process, Ready};
+use crate::process::{Process, ReadinessCheck};
 
 /// The name of the process and of its port.
 pub(super) const NAME: &str = "cloud-controller";
@@ -19,7 +19,7 @@ impl Plan<'_> {
         }
         let health = self.ports.get(NAME)?;
         let [a, b, c] = self.instance.network;
-        let mut arguments = self.client(&Identity::cloud_controller(), Ipv4Addr::LOCALHOST)?;
+        let mut arguments = self.client_flags(&Identity::cloud_controller(), Ipv4Addr::LOCALHOST)?;
         arguments.extend(database::flags(self.state, NAME)?);
         arguments.extend([
             "--cloud-provider=local".to_owned(),
@@ -27,6 +27,6 @@ impl Plan<'_> {
             format!("--load-balancer-pool={a}.{b}.{c}.128/25"),
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
-        Ok(self.process(NAME, NAME, arguments, Ready::Http(Ipv4Addr::LOCALHOST, health)))
+        Ok(self.process(NAME, NAME, arguments, ReadinessCheck::Http(Ipv4Addr::LOCALHOST, health)))
     }
 }

@@ -1,5 +1,5 @@
-//! Tests that `docker-compose.yml` gives the control plane the same flags as [`Plan`] does. Nodes are started by the same
-//! code in both.
+//! Tests that `docker-compose.yml` gives the control plane the same flags as [`Plan`] does. Nodes are started by the
+//! same code in both.
 
 use std::{collections::BTreeSet, path::PathBuf};
 
@@ -12,7 +12,7 @@ use super::{
 };
 use crate::state::{Instance, State};
 
-const FILE: &str = include_str!("../../../docker-compose.yml");
+const COMPOSE_FILE: &str = include_str!("../../../docker-compose.yml");
 /// Flags that differ in a container: addresses, paths and memory limits.
 const CONTAINER_SPECIFIC: [&str; 27] = [
     "--advertise-address",
@@ -45,21 +45,21 @@ const CONTAINER_SPECIFIC: [&str; 27] = [
 ];
 
 /// Selects the flags that must match.
-fn comparable_flags(words: impl Iterator<Item = String>) -> BTreeSet<String> {
+fn comparable_flags(args: impl Iterator<Item = String>) -> BTreeSet<String> {
     let is_container_specific =
         |flag: &str| flag.split('=').next().is_some_and(|name| CONTAINER_SPECIFIC.contains(&name));
-    words.filter(|word| word.starts_with("--") && !is_container_specific(word)).collect()
+    args.filter(|arg| arg.starts_with("--") && !is_container_specific(arg)).collect()
 }
 
 fn indent(line: &str) -> usize {
     line.len() - line.trim_start().len()
 }
 
-/// The flags of a service in the file, whose part ends where a line is indented no further than its heading.
-fn in_file(heading: &str) -> BTreeSet<String> {
-    let part = FILE.lines().skip_while(|line| !line.starts_with(heading)).skip(1);
-    let part = part.take_while(|line| line.is_empty() || indent(line) > indent(heading));
-    comparable_flags(part.map(|line| line.trim_start().trim_start_matches("- ").replace("$$HOSTNAME", "store-1")))
+/// The flags of a service in the Compose file. Its section ends at the first line indented no further than its heading.
+fn compose_flags(heading: &str) -> BTreeSet<String> {
+    let section = COMPOSE_FILE.lines().skip_while(|line| !line.starts_with(heading)).skip(1);
+    let section = section.take_while(|line| line.is_empty() || indent(line) > indent(heading));
+    comparable_flags(section.map(|line| line.trim_start().trim_start_matches("- ").replace("$$HOSTNAME", "store-1")))
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         nats: true,
         recorder: true,
     };
-    let keys = state.pki().display().to_string();
+    let pki_dir = state.pki().display().to_string();
     for (heading, process) in [
         ("x-store:", plan.store(1)?),
         ("  apiserver:", plan.apiserver()?),
@@ -100,8 +100,8 @@ fn services_have_the_same_flags_under_compose() -> anyhow::Result<()> {
         ("  cloud-controller:", plan.cloud_controller()?),
         ("  recorder:", plan.recorder()?),
     ] {
-        let here = comparable_flags(process.arguments.iter().map(|flag| flag.replace(&keys, "/pki")));
-        assert_eq!(in_file(heading), here, "{heading}");
+        let planned = comparable_flags(process.arguments.iter().map(|flag| flag.replace(&pki_dir, "/pki")));
+        assert_eq!(compose_flags(heading), planned, "{heading}");
     }
     Ok(())
 }

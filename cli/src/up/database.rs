@@ -1,6 +1,8 @@
-//! The databases of the cloud-controller and the recorder: a SQLite file each, or the server that `--database-url` names.
+//! The databases of the cloud-controller and the recorder: a SQLite file each, or the server that `--database-url`
+//! names.
 //!
-//! The choice is saved in the state directory, so that an `up` without the flag does not start over with empty databases.
+//! The choice is saved in the state directory, so that an `up` without the flag does not start over with empty
+//! databases.
 
 use std::{fs, io, os::unix::fs::PermissionsExt as _, path::PathBuf};
 
@@ -30,7 +32,7 @@ impl Choice {
 
     /// Saves the choice. The password goes into a file of its own, which keeps it out of the services' command lines.
     pub(super) fn save(&self, state: &State) -> anyhow::Result<()> {
-        let files = Files::of(state);
+        let files = Files::new(state);
         let directory = &files.directory;
         match self {
             Self::Sqlite if !directory.exists() => Ok(()),
@@ -52,7 +54,7 @@ impl Choice {
 /// Two clusters would corrupt each other's rows, and a copied state directory cannot be distinguished from a moved one.
 pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -> anyhow::Result<()> {
     ensure!(
-        choice.is_some() || !Files::of(state).url.exists(),
+        choice.is_some() || !Files::new(state).url.exists(),
         "the state directory was moved or copied, and it uses a PostgreSQL database, which two clusters must not share; \
          pass --database-url again: the same URL after a move, and another one or `{SQLITE}` for a copy"
     );
@@ -61,7 +63,7 @@ pub(super) fn confirm_after_relocation(state: &State, choice: Option<&Choice>) -
 
 /// The flags that give a service its database.
 pub(super) fn flags(state: &State, service: &str) -> anyhow::Result<Vec<String>> {
-    let Files { url, password, .. } = Files::of(state);
+    let Files { url, password, .. } = Files::new(state);
     let url = match fs::read_to_string(&url) {
         Ok(url) => url,
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -82,7 +84,7 @@ struct Files {
 }
 
 impl Files {
-    fn of(state: &State) -> Self {
+    fn new(state: &State) -> Self {
         let directory = state.root().join("postgres");
         Self { url: directory.join("url"), password: directory.join("password"), directory }
     }

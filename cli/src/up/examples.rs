@@ -9,31 +9,31 @@ use anyhow::{Context as _, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 
-use super::options::{Options, Part};
+use super::options::{Component, Options};
 use crate::{
     admin::{self, Admin},
     manifests,
-    process::POLL,
+    process::POLL_INTERVAL,
 };
 
-const WEB: &[u8] = include_bytes!("../../../examples/web.yaml");
+const WEB_EXAMPLE: &[u8] = include_bytes!("../../../examples/web.yaml");
 const LAST_APPLIED: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// How long a new custom resource kind or a namespace's default ServiceAccount may take to appear.
-const SETTLE: Duration = Duration::from_secs(10);
+const APPLY_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// The characters to escape in a path segment.
-const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
+const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.');
 
-/// The objects to apply. The built-in example is applied unasked only on the `first` full start, so that later changes
-/// to it are preserved.
-pub(super) fn wanted(options: &Options, first: bool) -> anyhow::Result<Vec<Value>> {
-    let has_api = options.parts().contains(&Part::Apiserver);
+/// Loads the objects to apply. By default the built-in example is applied only on the first full start, so that later
+/// changes to it are preserved.
+pub(super) fn load(options: &Options, is_first_start: bool) -> anyhow::Result<Vec<Value>> {
+    let has_api = options.components().contains(&Component::Apiserver);
     ensure!(options.examples.is_none() || has_api, "--examples needs the API server; add it to --only");
     let local = Path::new("examples");
     let objects = match &options.examples {
         Some(Some(path)) => manifests::read(path).context("--examples")?,
         Some(None) if local.is_dir() => manifests::read(local).context("--examples")?,
-        None if options.no_examples || !first => return Ok(Vec::new()),
-        _ => manifests::parse("examples/web.yaml", WEB)?,
+        None if options.no_examples || !is_first_start => return Ok(Vec::new()),
+        _ => manifests::parse("examples/web.yaml", WEB_EXAMPLE)?,
     };
     ensure!(!objects.is_empty(), "--examples: the manifests contain no objects");
     for object in &objects {
@@ -64,33 +64,33 @@ pub(super) async fn apply(api: &Admin, objects: &[Value]) -> anyhow::Result<Vec<
 }
 
 /// Checks that the Deployment at `path` is available.
-pub(super) async fn available(api: &Admin, path: &str) -> anyhow::Result<()> {
+pub(super) async fn check_available(api: &Admin, path: &str) -> anyhow::Result<()> {
     let deployment = api.get(path).await?;
     let is_current = deployment["status"]["observedGeneration"] == deployment["metadata"]["generation"];
     ensure!(is_current, "the Deployment controller has not observed it");
-    admin::condition(&deployment, "Available")
+    admin::check_condition(&deployment, "Available")
 }
 
 async fn apply_one(api: &Admin, object: &Value) -> anyhow::Result<String> {
-    let deadline = Instant::now() + SETTLE;
+    let deadline = Instant::now() + APPLY_RETRY_TIMEOUT;
     loop {
         let error = match locate(api, object).await {
-            Ok((path, namespace)) => match api.apply(&path, &annotated(object, namespace)).await {
+            Ok((path, namespace)) => match api.apply(&path, &with_last_applied(object, namespace)).await {
                 Err(error) if error.to_string().contains("error looking up service account") => error,
-                applied => return applied.map(|_| path),
+                result => return result.map(|_| path),
             },
             Err(error) => error,
         };
         if Instant::now() >= deadline {
             return Err(error);
         }
-        tokio::time::sleep(POLL * 5).await;
+        tokio::time::sleep(POLL_INTERVAL * 5).await;
     }
 }
 
 /// The object's API path and, for a namespaced kind, its namespace.
 async fn locate<'a>(api: &Admin, object: &'a Value) -> anyhow::Result<(String, Option<&'a str>)> {
-    let escape = |segment: &str| utf8_percent_encode(segment, SEGMENT).to_string();
+    let escape = |segment: &str| utf8_percent_encode(segment, PATH_SEGMENT).to_string();
     let base = match text(&object["apiVersion"]).split_once('/') {
         Some((group, version)) => format!("/apis/{}/{}", escape(group), escape(version)),
         None => format!("/api/{}", escape(text(&object["apiVersion"]))),
@@ -100,14 +100,14 @@ async fn locate<'a>(api: &Admin, object: &'a Value) -> anyhow::Result<(String, O
     let mut resources = discovery["resources"].as_array().into_iter().flatten();
     let resource = resources.find(|r| r["kind"] == object["kind"] && !text(&r["name"]).contains('/'));
     let resource = resource.with_context(unknown)?;
-    let given = object["metadata"]["namespace"].as_str().filter(|namespace| !namespace.is_empty());
-    let namespace = (resource["namespaced"] == true).then_some(given.unwrap_or("default"));
+    let specified = object["metadata"]["namespace"].as_str().filter(|namespace| !namespace.is_empty());
+    let namespace = (resource["namespaced"] == true).then_some(specified.unwrap_or("default"));
     let scope = namespace.map(|namespace| format!("/namespaces/{}", escape(namespace))).unwrap_or_default();
     Ok((format!("{base}{scope}/{}/{}", text(&resource["name"]), escape(text(&object["metadata"]["name"]))), namespace))
 }
 
 /// Adds the annotation that `kubectl apply` expects on an existing object, in the form that kubectl writes.
-fn annotated(object: &Value, namespace: Option<&str>) -> Value {
+fn with_last_applied(object: &Value, namespace: Option<&str>) -> Value {
     let mut object = object.clone();
     let mut annotations = object["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
     annotations.remove(LAST_APPLIED);
@@ -133,7 +133,9 @@ mod tests {
 
     #[test]
     fn the_example_is_applied_once_and_later_only_on_request() {
-        let names = |line: &[&str], first| wanted(&options(line), first).unwrap().iter().map(name).collect::<Vec<_>>();
+        let names = |args: &[&str], is_first_start| {
+            load(&options(args), is_first_start).unwrap().iter().map(name).collect::<Vec<_>>()
+        };
         assert_eq!(names(&[], true), ["deployment/web", "service/web"]);
         assert_eq!(names(&["--examples"], false), ["deployment/web", "service/web"]);
         assert!(names(&[], false).is_empty());
@@ -142,14 +144,14 @@ mod tests {
 
     #[test]
     fn manifests_that_cannot_be_applied_are_rejected_up_front() {
-        assert!(wanted(&options(&["--examples", "--only=store"]), false).is_err());
+        assert!(load(&options(&["--examples", "--only=store"]), false).is_err());
         let directory = tempfile::tempdir().unwrap();
         let options = options(&[&format!("--examples={}", directory.path().display())]);
-        assert!(wanted(&options, true).is_err());
+        assert!(load(&options, true).is_err());
         for (metadata, is_valid) in [("{}", false), ("{name: a, annotations: 1}", false), ("{name: a}", true)] {
             let manifest = format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {metadata}\n");
             std::fs::write(directory.path().join("a.yaml"), manifest).unwrap();
-            assert_eq!(wanted(&options, true).is_ok(), is_valid, "{metadata}");
+            assert_eq!(load(&options, true).is_ok(), is_valid, "{metadata}");
         }
     }
 }

@@ -10,34 +10,34 @@ use crate::{
 };
 
 /// The file that records which state directory holds the host network.
-pub(crate) const HOLDER: &str = "/run/trireme/host-network";
+pub(crate) const OWNER_FILE: &str = "/run/trireme/host-network";
 
-/// Takes the host network for a node of this instance if it is free, and returns whether it did. The file `holder`
+/// Acquires the host network for a node of this instance if it is free, and returns whether it did. `owner_file`
 /// records its owner.
 ///
 /// # Errors
 /// The file cannot be written.
-pub(crate) fn take_host_network(state: &State, holder: &Path) -> anyhow::Result<bool> {
-    if let Ok(other) = fs::read_to_string(holder)
+pub(crate) fn acquire_host_network(state: &State, owner_file: &Path) -> anyhow::Result<bool> {
+    if let Ok(other) = fs::read_to_string(owner_file)
         && Path::new(&other) != state.root()
-        // By mark, not by pid file: its directory may have been moved.
+        // Match by environment variable, not by pid file: the state directory may have been moved.
         && !process::started_from(Path::new(&other))?.is_empty()
     {
         return Ok(false);
     }
-    let take = || {
-        holder.parent().map_or(Ok(()), fs::create_dir_all)?;
-        fs::write(holder, state.root().as_os_str().as_encoded_bytes())
+    let write = || {
+        owner_file.parent().map_or(Ok(()), fs::create_dir_all)?;
+        fs::write(owner_file, state.root().as_os_str().as_encoded_bytes())
     };
-    take().with_context(|| holder.display().to_string())?;
+    write().with_context(|| owner_file.display().to_string())?;
     Ok(true)
 }
 
-/// Gives up the host network if this instance has it.
+/// Releases the host network if this instance holds it.
 pub(crate) fn release_host_network(state: &State) {
-    if fs::read_to_string(HOLDER).is_ok_and(|holder| Path::new(&holder) == state.root()) {
+    if fs::read_to_string(OWNER_FILE).is_ok_and(|owner| Path::new(&owner) == state.root()) {
         // A stale file is harmless.
-        let _failed = fs::remove_file(HOLDER);
+        let _ignored = fs::remove_file(OWNER_FILE);
     }
 }
 

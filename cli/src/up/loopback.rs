@@ -10,7 +10,7 @@ use std::{
 use anyhow::Context as _;
 
 use super::{options::Options, services::Plan};
-use crate::process::{Process, Ready};
+use crate::process::{Process, ReadinessCheck};
 
 /// The name of the process and of its health port.
 pub(super) const RELAY: &str = "relay";
@@ -27,7 +27,8 @@ const URL_VARIABLES: [&str; 6] = [
 /// The relay process, if the instance needs one.
 pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option<Process>> {
     let instance = plan.instance;
-    let namespaced: Vec<u8> = instance.nodes.iter().filter(|(_, shares)| !**shares).map(|(n, _)| *n).collect();
+    let namespaced: Vec<u8> =
+        instance.nodes.iter().filter(|(_, host_network)| !**host_network).map(|(n, _)| *n).collect();
     let mut arguments: Vec<String> =
         resolvers(&host_resolv_conf()).iter().map(|resolver| format!("--resolver={resolver}")).collect();
     if !namespaced.is_empty() {
@@ -44,12 +45,12 @@ pub(super) fn relay(plan: &Plan<'_>, options: &Options) -> anyhow::Result<Option
     arguments.extend([format!("--bridge-address={}", instance.host_address()), format!("--health-port={port}")]);
     Ok(Some(Process {
         name: RELAY.to_owned(),
-        program: env::current_exe().context("failed to locate the trireme binary")?,
+        binary: env::current_exe().context("failed to locate the trireme binary")?,
         arguments,
         environment: Vec::new(),
         namespace: None,
         niceness: 0,
-        ready: Ready::Tcp(port),
+        ready: ReadinessCheck::Tcp(port),
     }))
 }
 
@@ -82,8 +83,12 @@ fn loopback(text: &str) -> Option<IpAddr> {
 
 /// The loopback name servers of a resolv.conf. A file that lists no server means 127.0.0.1.
 fn resolvers(resolv_conf: &str) -> Vec<IpAddr> {
-    let listed: Vec<&str> = resolv_conf.lines().filter_map(nameserver).collect();
-    if listed.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { listed.into_iter().filter_map(loopback).collect() }
+    let nameservers: Vec<&str> = resolv_conf.lines().filter_map(nameserver).collect();
+    if nameservers.is_empty() {
+        vec![Ipv4Addr::LOCALHOST.into()]
+    } else {
+        nameservers.into_iter().filter_map(loopback).collect()
+    }
 }
 
 fn pod_resolv_conf(host: &str, bridge: Ipv4Addr) -> Option<String> {
@@ -116,12 +121,12 @@ fn addresses(url: &str, hosts: &str) -> Vec<SocketAddr> {
     let Ok(url) = url.parse::<http::Uri>() else { return Vec::new() };
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_u16().unwrap_or(if url.scheme_str() == Some("http") { 80 } else { 443 });
-    let listed = hosts.lines().filter_map(|line| {
-        let mut words = line.split('#').next()?.split_whitespace();
-        words.next().filter(|_| words.any(|name| name.eq_ignore_ascii_case(host)))
+    let from_hosts = hosts.lines().filter_map(|line| {
+        let mut fields = line.split('#').next()?.split_whitespace();
+        fields.next().filter(|_| fields.any(|name| name.eq_ignore_ascii_case(host)))
     });
     let literal = if host == "localhost" || host.ends_with(".localhost") { "127.0.0.1" } else { host };
-    listed.chain([literal]).filter_map(loopback).map(|address| (address, port).into()).collect()
+    from_hosts.chain([literal]).filter_map(loopback).map(|address| (address, port).into()).collect()
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! `trireme up`: starts the processes that are not running, waits until they are ready, and prints a summary.
 //!
-//! It runs the preflight checks, assigns names, ports and certificates, and creates the bridge and namespaces. It then starts
-//! all processes at once, since each waits for its own dependencies. Last it imports images and applies the examples.
+//! It runs the preflight checks, assigns names, ports and certificates, and creates the bridge and namespaces. It then
+//! starts all processes at once, since each waits for its own dependencies. Last it imports images and applies the
+//! examples.
 
 mod aggregated_api;
 mod cloud_controller;
@@ -15,8 +16,8 @@ mod node;
 mod options;
 mod ports;
 mod preflight;
+mod previous_options;
 mod relocate;
-mod remembered;
 mod screen;
 mod services;
 mod store_identity;
@@ -33,7 +34,7 @@ use trireme_pki::Pki;
 use self::{
     aggregated_api::{METRICS_SERVER, RECORDER},
     node::Node,
-    options::Part,
+    options::Component,
     ports::Ports,
     screen::Screen,
     services::Plan,
@@ -42,18 +43,18 @@ use self::{
 pub(crate) use self::{
     host_network::release_host_network,
     loopback::resolves_through_loopback,
-    node::cleanups,
-    options::{Options, members as store_members, otlp_endpoint},
+    node::cleanup_commands,
+    options::{Options, otlp_endpoint, parse_store_members as store_members},
     preflight::{check_node_prerequisites, flags as check_flags, host_warnings},
     services::store_port,
 };
 use crate::{
     admin::{self, Admin},
-    host, images, lock, multicall,
+    binaries, host, images, lock, multicall,
     process::{self, Process, service},
-    program, ready, setting,
+    ready, setting,
     stages::stages,
-    state::{Instance, RUN, State},
+    state::{Instance, RUN_DIR, State},
 };
 
 /// The timeout for a service to become ready.
@@ -65,7 +66,7 @@ const VERSION: u32 = 1;
 
 /// Brings an instance up.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    bring_up(options).map_err(|error| match left_running(&options.state_dir) {
+    bring_up(options).map_err(|error| match still_running_hint(&options.state_dir) {
         Some(hint) => anyhow!("{error:#}\n{hint}"),
         None => error,
     })
@@ -79,31 +80,31 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
             options.state_dir.display()
         );
     }
-    let parts = options.parts();
+    let components = options.components();
     let database = options.database_url.as_deref().map(database::Choice::parse).transpose()?;
     let existing = State::existing(&options.state_dir);
-    let known = existing.as_ref().map(State::instance).transpose()?.flatten();
-    let nodes = known.as_ref().map_or(0, |known| known.nodes.len()).max(options.nodes.into());
-    let on_node = nodes > 0 && preflight::on_node(&parts);
-    preflight::check(&parts, nodes)?;
-    preflight::store(&parts, options, existing.as_ref())?;
-    let archives = match on_node && parts.contains(&Part::Containerd) {
+    let stored = existing.as_ref().map(State::instance).transpose()?.flatten();
+    let nodes = stored.as_ref().map_or(0, |stored| stored.nodes.len()).max(options.nodes.into());
+    let has_node_components = nodes > 0 && preflight::any_on_node(&components);
+    preflight::check(&components, nodes)?;
+    preflight::check_store(&components, options, existing.as_ref())?;
+    let archives = match has_node_components && components.contains(&Component::Containerd) {
         true => images::archives(options.images.as_deref())?,
         false => Vec::new(),
     };
-    let whole = options.only.is_empty() && nodes > 0;
-    let examples = examples::wanted(options, whole && !known.is_some_and(|known| known.was_up))?;
+    let is_full_cluster = options.only.is_empty() && nodes > 0;
+    let examples = examples::load(options, is_full_cluster && !stored.is_some_and(|stored| stored.was_up))?;
     let state = State::open(&options.state_dir)?;
-    let _lock = lock::take(state.root())?;
+    let _lock = lock::acquire(state.root())?;
     let screen = Screen::new();
     screen.progress(&format!("Starting the cluster in {}", state.root().display()));
-    if let Some(warning) = remembered::check(&state, options)? {
+    if let Some(warning) = previous_options::check(&state, options)? {
         screen.progress(&warning);
     }
     relocate::adopt(&state, database.as_ref(), &screen)?;
     // Subnets and the host network are allocated under a host-wide lock, which is held until the allocation is visible.
-    let machine = on_node.then(|| lock::take(Path::new(RUN))).transpose()?;
-    let mut instance = instance(&state, options, on_node, Path::new(host_network::HOLDER))?;
+    let host_lock = has_node_components.then(|| lock::acquire(Path::new(RUN_DIR))).transpose()?;
+    let mut instance = update_instance(&state, options, has_node_components, Path::new(host_network::OWNER_FILE))?;
     let names = services::port_names(instance.store_members, options.controllers, instance.nodes.keys().copied());
     let ports = Ports::choose(&state, &names, &instance.nodes, options)?;
     let pki = Pki::open(&state.pki())?;
@@ -119,25 +120,25 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
         binaries: multicall::link(state.root())?,
         otlp: options.otlp.as_deref(),
         containerd: &options.containerd,
-        // A running bus stays in use, whichever parts are requested now.
+        // A running bus stays in use, whichever components are requested now.
         nats: process::pid(&state, "nats")?.is_some()
-            || parts.contains(&Part::Nats) && program::find("nats-server").is_some(),
-        recorder: parts.contains(&Part::Recorder)
+            || components.contains(&Component::Nats) && binaries::find("nats-server").is_some(),
+        recorder: components.contains(&Component::Recorder)
             || !options.no_recorder && process::pid(&state, RECORDER.name)?.is_some(),
     };
     pki.issue(&services::apiserver_identity(&instance))?;
-    crate::pki::control_plane(&pki, &[instance.host_address().to_string()])?;
-    let server = plan.server(std::net::Ipv4Addr::LOCALHOST)?;
-    crate::pki::admin(&pki, &server)?.write(&state.kubeconfig())?;
-    let processes = processes(&plan, &parts, options)?;
+    crate::pki::issue_control_plane(&pki, &[instance.host_address().to_string()])?;
+    let server = plan.server_url(std::net::Ipv4Addr::LOCALHOST)?;
+    crate::pki::admin_kubeconfig(&pki, &server)?.write(&state.kubeconfig())?;
+    let processes = processes(&plan, &components, options)?;
     preflight::flags(&processes, &plan.binaries, &options.set)?;
-    remembered::save(&state, options)?;
+    previous_options::save(&state, options)?;
     prepare_host(&state, &instance, &screen)?;
 
-    let all: Vec<&Process> = processes.iter().collect();
+    let process_refs: Vec<&Process> = processes.iter().collect();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    if parts.contains(&Part::Controllers) {
-        process::stop(&state, &superfluous(process::names(&state)?, &processes))?;
+    if components.contains(&Component::Controllers) {
+        process::stop(&state, &surplus_workers(process::names(&state)?, &processes))?;
     }
     if options.no_metrics_server {
         process::stop(&state, &[METRICS_SERVER.name.to_owned()])?;
@@ -145,7 +146,7 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     if options.no_recorder {
         process::stop(&state, &[RECORDER.name.to_owned()])?;
     }
-    if parts.contains(&Part::Containerd) {
+    if components.contains(&Component::Containerd) {
         if !processes.iter().any(|process| process.name == loopback::RELAY) {
             process::stop(&state, &[loopback::RELAY.to_owned()])?;
         }
@@ -155,40 +156,40 @@ fn bring_up(options: &Options) -> anyhow::Result<()> {
     }
     runtime.block_on(async {
         start(&state, &processes, &screen).await?;
-        drop(machine);
+        drop(host_lock);
         wait(&state, &processes, &screen).await?;
-        if parts.contains(&Part::Containerd) {
+        if components.contains(&Component::Containerd) {
             for n in instance.nodes.keys() {
                 let node = Node::new(&plan, *n);
-                let loaded = |()| images::Loaded::under(state.root()).sync(&state.node(*n), &node.socket());
-                let imported = images::import(&node.socket(), &archives).and_then(loaded);
+                let sync_loaded = |()| images::LoadedImages::new(state.root()).sync(&state.node(*n), &node.socket());
+                let imported = images::import(&node.socket(), &archives).and_then(sync_loaded);
                 screen.step(&format!("images of {}", node.name()), imported)?;
             }
         }
         let api = Admin::open(&state)?;
-        if parts.contains(&Part::Kubelet) && parts.contains(&Part::Apiserver) {
+        if components.contains(&Component::Kubelet) && components.contains(&Component::Apiserver) {
             for n in instance.nodes.keys() {
                 let name = Node::new(&plan, *n).name();
-                let check = async || admin::condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
-                screen.step_async(&name, ready::until(&name, &all, &state, TIMEOUT, check)).await?;
+                let check = async || admin::check_condition(&api.get(&format!("/api/v1/nodes/{name}")).await?, "Ready");
+                screen.step_async(&name, ready::poll_until(&name, &process_refs, &state, TIMEOUT, check)).await?;
             }
         }
-        if parts.contains(&Part::Apiserver) {
+        if components.contains(&Component::Apiserver) {
             for server in [METRICS_SERVER, RECORDER] {
-                server.settle(&api, &all, &state, &screen).await?;
+                server.wait_or_clean_up(&api, &process_refs, &state, &screen).await?;
             }
         }
         // In a partial cluster Deployments may never become available.
-        for (name, path) in examples::apply(&api, &examples).await?.iter().filter(|_| whole) {
-            let check = async || examples::available(&api, path).await;
-            screen.step_async(name, ready::until(name, &all, &state, ROLLOUT_TIMEOUT, check)).await?;
+        for (name, path) in examples::apply(&api, &examples).await?.iter().filter(|_| is_full_cluster) {
+            let check = async || examples::check_available(&api, path).await;
+            screen.step_async(name, ready::poll_until(name, &process_refs, &state, ROLLOUT_TIMEOUT, check)).await?;
         }
         anyhow::Ok(())
     })?;
-    ready::all_run(&all, &state)?;
+    ready::ensure_running(&process_refs, &state)?;
     let network_summary = if options.only.is_empty() { host_network::summary(&instance) } else { String::new() };
     screen.summary(&state, &processes, &server, &network_summary, started.elapsed())?;
-    if whole && !instance.was_up {
+    if is_full_cluster && !instance.was_up {
         instance.was_up = true;
         state.write_instance(&instance)?;
     }
@@ -206,7 +207,7 @@ fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::
         return Ok(());
     }
     host::ensure_bridge(instance)?;
-    for (n, _) in instance.nodes.iter().filter(|(_, shares)| !**shares) {
+    for (n, _) in instance.nodes.iter().filter(|(_, host_network)| !**host_network) {
         host::ensure_namespace(instance, *n)?;
     }
     for warning in preflight::warnings(instance) {
@@ -216,43 +217,48 @@ fn prepare_host(state: &State, instance: &Instance, screen: &Screen) -> anyhow::
 }
 
 /// Describes what a failed `up` left running, and how to stop it.
-fn left_running(directory: &Path) -> Option<String> {
+fn still_running_hint(directory: &Path) -> Option<String> {
     let state = State::existing(directory)?;
     let count = process::count(&state).ok().filter(|count| *count > 0)?;
-    let (are, them) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
-    Some(format!("{count} {are} still running; stop {them} with `trireme down{}`", options::state_flag(&state)))
+    let (subject, pronoun) = if count == 1 { ("process is", "it") } else { ("processes are", "them") };
+    Some(format!("{count} {subject} still running; stop {pronoun} with `trireme down{}`", options::state_flag(&state)))
 }
 
-/// The stored instance, updated from the command line. The file `holder` names the cluster that uses the host's network.
-fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> anyhow::Result<Instance> {
-    let known = state.instance()?.map(|known| Instance { id: state.id(), ..known });
-    let store_members = match (&known, options.store_members) {
-        (Some(known), Some(wanted)) if known.store_members != wanted => {
-            bail!("this instance has {} store members: use another --state-dir for {wanted}", known.store_members)
+/// The stored instance, updated from the command line. `owner_file` names the cluster that uses the host's network.
+fn update_instance(
+    state: &State,
+    options: &Options,
+    has_node_components: bool,
+    owner_file: &Path,
+) -> anyhow::Result<Instance> {
+    let stored = state.instance()?.map(|stored| Instance { id: state.id(), ..stored });
+    let store_members = match (&stored, options.store_members) {
+        (Some(stored), Some(requested)) if stored.store_members != requested => {
+            bail!("this instance has {} store members: use another --state-dir for {requested}", stored.store_members)
         }
-        (Some(known), _) => known.store_members,
-        (None, wanted) => wanted.unwrap_or(1),
+        (Some(stored), _) => stored.store_members,
+        (None, requested) => requested.unwrap_or(1),
     };
-    let mut nodes: BTreeMap<u8, bool> = known.as_ref().map(|k| k.nodes.clone()).unwrap_or_default();
-    if on_node {
+    let mut nodes: BTreeMap<u8, bool> = stored.as_ref().map(|k| k.nodes.clone()).unwrap_or_default();
+    if has_node_components {
         // Containers may be using the node's own network namespace until `down` removes it.
         let stays_isolated =
-            known.as_ref().is_some_and(|k| k.nodes.get(&1) == Some(&false) && host::has_namespace(&k.namespace(1)));
-        let shares = !stays_isolated && host_network::take_host_network(state, holder)?;
+            stored.as_ref().is_some_and(|k| k.nodes.get(&1) == Some(&false) && host::has_namespace(&k.namespace(1)));
+        let host_network = !stays_isolated && host_network::acquire_host_network(state, owner_file)?;
         for n in 1..=options.nodes {
-            nodes.entry(n).or_insert(n == 1 && shares);
+            nodes.entry(n).or_insert(n == 1 && host_network);
         }
         // Another instance may have taken the host network while this one was down, or released it since.
-        if nodes.get(&1) == Some(&false) || !process::runs_any(state)? {
-            nodes.entry(1).and_modify(|node| *node = shares);
+        if nodes.get(&1) == Some(&false) || !process::any_running(state)? {
+            nodes.entry(1).and_modify(|node| *node = host_network);
         }
     }
-    let was_up = known.as_ref().is_some_and(|known| known.was_up);
+    let was_up = stored.as_ref().is_some_and(|stored| stored.was_up);
     let id = state.id();
-    let network = match known {
-        Some(known) if nodes.is_empty() || host::has_link(&known.bridge()) => known.network,
+    let network = match stored {
+        Some(stored) if nodes.is_empty() || host::has_link(&stored.bridge()) => stored.network,
         // A copy, or any other interface, may have taken it while this instance was down.
-        known => free_network(&id, known.map(|known| known.network))?,
+        stored => find_free_network(&id, stored.map(|stored| stored.network))?,
     };
     let instance = Instance { version: VERSION, id, network, store_members, nodes, was_up };
     state.write_instance(&instance)?;
@@ -262,93 +268,96 @@ fn instance(state: &State, options: &Options, on_node: bool, holder: &Path) -> a
 /// Records a restored instance. It counts as having been up, so that no examples are applied to it.
 pub(crate) fn record_restored(state: &State, store_members: u8) -> anyhow::Result<()> {
     let (id, nodes) = (state.id(), BTreeMap::new());
-    let network = free_network(&id, None)?;
+    let network = find_free_network(&id, None)?;
     state.write_instance(&Instance { version: VERSION, id, network, store_members, nodes, was_up: true })
 }
 
 /// A /24 of 10.200.0.0/13 that no interface uses: `preferred`, else the next one from a start that the ID selects.
-fn free_network(id: &str, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8; 3]> {
-    let taken = host::addresses().unwrap_or_default();
+fn find_free_network(id: &str, preferred: Option<[u8; 3]>) -> anyhow::Result<[u8; 3]> {
+    let host_addresses = host::addresses().unwrap_or_default();
     let start = u32::from_str_radix(id, 16).unwrap_or_default();
-    let all = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
-    let free = preferred.into_iter().chain(all).find(|[a, b, c]| !taken.contains(&format!(" {a}.{b}.{c}.")));
+    let candidates = (0..2048).map(|offset| ((start + offset) % 2048).to_be_bytes()).map(|[.., b, c]| [10, 200 + b, c]);
+    let free =
+        preferred.into_iter().chain(candidates).find(|[a, b, c]| !host_addresses.contains(&format!(" {a}.{b}.{c}.")));
     free.context("every /24 network of 10.200.0.0/13 is in use on this host")
 }
 
-fn processes(plan: &Plan<'_>, parts: &BTreeSet<Part>, options: &Options) -> anyhow::Result<Vec<Process>> {
-    let has = |part| parts.contains(&part);
+fn processes(plan: &Plan<'_>, components: &BTreeSet<Component>, options: &Options) -> anyhow::Result<Vec<Process>> {
+    let has = |component| components.contains(&component);
     let mut processes = Vec::new();
     if plan.nats {
         processes.push(plan.nats()?);
     }
-    if has(Part::Store) {
+    if has(Component::Store) {
         for n in 1..=plan.instance.store_members {
             processes.push(plan.store(n)?);
         }
     }
-    if has(Part::Apiserver) {
+    if has(Component::Apiserver) {
         processes.push(plan.apiserver()?);
     }
-    // Restarting only the proxy or the network agent must not take away what the kubelets use.
-    if has(Part::Containerd) || preflight::on_node(parts) && process::pid(plan.state, loopback::RELAY)?.is_none() {
+    // Restarting only the proxy or the network agent must not restart the relay, which the kubelets use.
+    if has(Component::Containerd)
+        || preflight::any_on_node(components) && process::pid(plan.state, loopback::RELAY)?.is_none()
+    {
         processes.extend(loopback::relay(plan, options)?);
     }
     // A kubelet that waits for a cloud-controller would keep its taint forever without one.
     let has_cloud_controller =
-        has(Part::CloudController) || process::pid(plan.state, cloud_controller::NAME)?.is_some();
+        has(Component::CloudController) || process::pid(plan.state, cloud_controller::NAME)?.is_some();
     for n in plan.instance.nodes.keys() {
         let node = Node::new(plan, *n);
-        if has(Part::Containerd) {
+        if has(Component::Containerd) {
             processes.push(node.containerd()?);
         }
-        if has(Part::Network) {
+        if has(Component::Network) {
             processes.push(node.network()?);
         }
-        if has(Part::Kubelet) {
+        if has(Component::Kubelet) {
             processes.push(node.kubelet(has_cloud_controller)?);
         }
-        if has(Part::Proxy) {
+        if has(Component::Proxy) {
             processes.push(node.proxy(options.proxy_mode)?);
         }
-        if has(Part::LocalPath) {
+        if has(Component::LocalPath) {
             processes.push(node.local_path(!options.no_default_storage_class)?);
         }
     }
-    if has(Part::Controllers) {
+    if has(Component::Controllers) {
         for n in 1..=options.controllers {
             processes.push(plan.controllers(n)?);
         }
     }
-    if has(Part::Scheduler) {
+    if has(Component::Scheduler) {
         processes.push(plan.scheduler()?);
     }
     // Only Pods query it, and there are none without nodes.
-    if has(Part::Dns) && !plan.instance.nodes.is_empty() {
+    if has(Component::Dns) && !plan.instance.nodes.is_empty() {
         processes.push(plan.dns()?);
     }
-    if has(Part::MetricsServer) && !plan.instance.nodes.is_empty() {
+    if has(Component::MetricsServer) && !plan.instance.nodes.is_empty() {
         processes.push(plan.metrics_server()?);
     }
-    if has(Part::CloudController) && !plan.instance.nodes.is_empty() {
+    if has(Component::CloudController) && !plan.instance.nodes.is_empty() {
         processes.push(plan.cloud_controller()?);
     }
-    if has(Part::Recorder) {
+    if has(Component::Recorder) {
         processes.push(plan.recorder()?);
     }
     setting::apply(&options.set, &mut processes)?;
     Ok(processes)
 }
 
-/// The controller workers that an earlier `up` started beyond those that are wanted now.
-fn superfluous(running: Vec<String>, wanted: &[Process]) -> Vec<String> {
-    let is_wanted = |name: &String| wanted.iter().any(|process| process.name == *name);
-    running.into_iter().filter(|name| service(name) == "controllers" && !is_wanted(name)).collect()
+/// The controller workers from an earlier `up` that exceed the desired number.
+fn surplus_workers(running: Vec<String>, desired: &[Process]) -> Vec<String> {
+    let is_desired = |name: &String| desired.iter().any(|process| process.name == *name);
+    running.into_iter().filter(|name| service(name) == "controllers" && !is_desired(name)).collect()
 }
 
-/// Starts the stopped processes, and restarts those whose flags or binary changed. Only kubelets are delayed, because they
-/// exit if their runtime is unavailable.
+/// Starts the stopped processes, and restarts those whose flags or binary changed. Only kubelets are delayed, because
+/// they exit if their runtime is unavailable.
 async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
-    let changed: Vec<_> = processes.iter().filter_map(|p| Some((&p.name, p.changed(state)?))).collect();
+    let changed: Vec<_> = processes.iter().filter_map(|p| Some((&p.name, p.drift(state)?))).collect();
     for stage in stages(&changed.iter().map(|(name, _)| (*name).clone()).collect::<Vec<_>>()) {
         process::stop(state, &stage)?;
     }
@@ -374,9 +383,9 @@ async fn start(state: &State, processes: &[Process], screen: &Screen) -> anyhow:
 
 /// Waits until all processes are ready.
 async fn wait(state: &State, processes: &[Process], screen: &Screen) -> anyhow::Result<()> {
-    let all: Vec<&Process> = processes.iter().collect();
+    let process_refs: Vec<&Process> = processes.iter().collect();
     for process in processes {
-        screen.step_async(&process.name, ready::wait(process, &all, state, TIMEOUT)).await?;
+        screen.step_async(&process.name, ready::wait(process, &process_refs, state, TIMEOUT)).await?;
     }
     Ok(())
 }
@@ -385,25 +394,25 @@ async fn wait(state: &State, processes: &[Process], screen: &Screen) -> anyhow::
 mod tests {
     use super::options::options;
     use super::*;
-    use crate::process::Ready;
+    use crate::process::ReadinessCheck;
 
     fn sleeper(name: &str) -> Process {
         Process {
             name: name.to_owned(),
-            program: "/bin/sleep".into(),
+            binary: "/bin/sleep".into(),
             arguments: vec!["600".to_owned()],
             environment: vec![],
             namespace: None,
             niceness: 0,
-            ready: Ready::Tcp(1),
+            ready: ReadinessCheck::Tcp(1),
         }
     }
 
     #[test]
     fn surplus_workers_are_found() {
         let running = ["store-1", "controllers", "controllers-2", "controllers-3"].map(str::to_owned);
-        let wanted = [sleeper("controllers"), sleeper("controllers-2")];
-        assert_eq!(superfluous(running.into(), &wanted), ["controllers-3"]);
+        let desired = [sleeper("controllers"), sleeper("controllers-2")];
+        assert_eq!(surplus_workers(running.into(), &desired), ["controllers-3"]);
     }
 
     fn stop_all(state: &State) {
@@ -414,36 +423,36 @@ mod tests {
     fn a_failed_up_reports_running_processes() {
         let directory = tempfile::tempdir().unwrap();
         let root = directory.path().join("my state");
-        assert_eq!(left_running(&root), None);
+        assert_eq!(still_running_hint(&root), None);
         let state = State::open(&root).unwrap();
-        assert_eq!(left_running(&root), None);
+        assert_eq!(still_running_hint(&root), None);
         for (name, expected) in [("a", "1 process is still running; "), ("b", "2 processes are still running; ")] {
             sleeper(name).start(&state).unwrap();
-            let left = left_running(&root).unwrap();
+            let hint = still_running_hint(&root).unwrap();
             assert!(
-                left.starts_with(expected) && left.contains(&format!("--state-dir '{}'", root.display())),
-                "{left}"
+                hint.starts_with(expected) && hint.contains(&format!("--state-dir '{}'", root.display())),
+                "{hint}"
             );
         }
         stop_all(&state);
-        assert_eq!(left_running(&root), None);
+        assert_eq!(still_running_hint(&root), None);
     }
 
     /// Only one instance at a time holds it, and only one that has nodes.
     #[test]
     fn the_host_network_is_taken_only_when_needed() {
         let directory = tempfile::tempdir().unwrap();
-        let holder = directory.path().join("host-network");
+        let owner_file = directory.path().join("host-network");
         let [a, b] = ["a", "b"].map(|name| State::open(&directory.path().join(name)).unwrap());
         let up = |state: &State, nodes: &str| {
             let options = options(&[&format!("--nodes={nodes}")]);
-            instance(state, &options, nodes != "0", &holder).unwrap().nodes
+            update_instance(state, &options, nodes != "0", &owner_file).unwrap().nodes
         };
         assert_eq!(up(&a, "0"), [].into());
-        assert!(!holder.exists());
+        assert!(!owner_file.exists());
         assert_eq!(up(&a, "2"), [(1, true), (2, false)].into());
         sleeper("kubelet-1").start(&a).unwrap();
-        assert_eq!(up(&b, "1"), [(1, false)].into(), "a has it");
+        assert_eq!(up(&b, "1"), [(1, false)].into(), "a holds the host network");
         assert_eq!(up(&a, "1"), [(1, true), (2, false)].into());
         stop_all(&a);
         std::fs::remove_dir_all(b.root()).unwrap();

@@ -3,18 +3,18 @@
 use std::{net::Ipv4Addr, path::PathBuf};
 
 use trireme_cloud_controller::inventory;
-use trireme_pki::{AuthorityName, Identity};
+use trireme_pki::{CaName, Identity};
 use trireme_proxy::Mode as ProxyMode;
 
 use super::services::Plan;
 use crate::{
-    node::{Parts, Ports, network_flags, proxy_flags},
+    node::{NodeConfig, Ports, network_flags, proxy_flags},
     process::{HIGH_PRIORITY, Process},
     state::State,
 };
 
 /// The commands that remove the network and the rules of node 1's network agent and proxy.
-pub(crate) fn cleanups(state: &State, id: &str) -> [(&'static str, Vec<String>); 2] {
+pub(crate) fn cleanup_commands(state: &State, id: &str) -> [(&'static str, Vec<String>); 2] {
     let cleanup = |arguments: Vec<String>| arguments.into_iter().chain(["--cleanup".to_owned()]).collect();
     [("trireme-network", cleanup(network_flags(&state.node(1), id))), ("trireme-proxy", cleanup(proxy_flags(id)))]
 }
@@ -41,13 +41,13 @@ impl<'a> Node<'a> {
 
     /// The socket that containerd serves CRI on.
     pub(crate) fn socket(&self) -> PathBuf {
-        self.plan.state.run().join(format!("containerd-{}.sock", self.n))
+        self.plan.state.run_dir().join(format!("containerd-{}.sock", self.n))
     }
 
     /// Names a process after the node, and runs it in the node's network namespace.
-    fn inside(&self, mut process: Process) -> Process {
-        let shares = self.plan.instance.nodes.get(&self.n).copied().unwrap_or_default();
-        process.namespace = (!shares).then(|| self.plan.instance.namespace(self.n));
+    fn on_node(&self, mut process: Process) -> Process {
+        let host_network = self.plan.instance.nodes.get(&self.n).copied().unwrap_or_default();
+        process.namespace = (!host_network).then(|| self.plan.instance.namespace(self.n));
         process.name = format!("{}-{}", process.name, self.n);
         process
     }
@@ -56,10 +56,10 @@ impl<'a> Node<'a> {
         self.plan.ports.get(&format!("{name}-{}", self.n))
     }
 
-    fn parts(&self) -> anyhow::Result<Parts> {
+    fn config(&self) -> anyhow::Result<NodeConfig> {
         let Plan { state, instance, pki, .. } = self.plan;
         let (name, address, host) = (self.name(), self.address(), instance.host_address());
-        Ok(Parts {
+        Ok(NodeConfig {
             directory: state.node(self.n),
             kubelet_dir: state.node(self.n).join("kubelet"),
             socket: self.socket(),
@@ -77,13 +77,13 @@ impl<'a> Node<'a> {
             },
             containerd: self.plan.containerd.clone(),
             apparmor: true,
-            common: self.plan.common(),
-            kubelet_client: self.plan.client(&Identity::kubelet(&name), host)?,
-            proxy_client: self.plan.client(&Identity::proxy(), host)?,
-            network_client: self.plan.client(&Identity::network(), host)?,
-            local_path_client: self.plan.client(&Identity::local_path(), host)?,
+            common: self.plan.common_flags(),
+            kubelet_client: self.plan.client_flags(&Identity::kubelet(&name), host)?,
+            proxy_client: self.plan.client_flags(&Identity::proxy(), host)?,
+            network_client: self.plan.client_flags(&Identity::network(), host)?,
+            local_path_client: self.plan.client_flags(&Identity::local_path(), host)?,
             serving: Some(pki.issue(&Identity::kubelet_server(&name, &[address.to_string()]))?),
-            authority: pki.authority_file(AuthorityName::Cluster),
+            client_ca: pki.ca_file(CaName::Cluster),
             name,
             address,
         })
@@ -91,11 +91,11 @@ impl<'a> Node<'a> {
 
     /// Writes containerd's configuration and returns its process.
     pub(crate) fn containerd(&self) -> anyhow::Result<Process> {
-        Ok(self.inside(self.parts()?.containerd()?))
+        Ok(self.on_node(self.config()?.containerd()?))
     }
 
     pub(crate) fn network(&self) -> anyhow::Result<Process> {
-        Ok(self.inside(self.parts()?.network()))
+        Ok(self.on_node(self.config()?.network()))
     }
 
     /// Adds the node to the cloud-controller's inventory, where it stays until `down --node` removes it.
@@ -108,27 +108,27 @@ impl<'a> Node<'a> {
         if has_cloud_controller {
             self.register()?;
         }
-        let mut kubelet = self.parts()?.kubelet(has_cloud_controller);
+        let mut kubelet = self.config()?.kubelet(has_cloud_controller);
         let resolv_conf = super::loopback::write_resolv_conf(self.plan)?;
         kubelet.arguments.extend(resolv_conf.map(|file| format!("--resolv-conf={}", file.display())));
         // It sends the node's heartbeats.
         kubelet.niceness = HIGH_PRIORITY;
-        Ok(self.inside(kubelet))
+        Ok(self.on_node(kubelet))
     }
 
     pub(crate) fn local_path(&self, default_storage_class: bool) -> anyhow::Result<Process> {
-        let mut provisioner = self.parts()?.local_path();
+        let mut provisioner = self.config()?.local_path();
         provisioner.arguments.push(format!("--default-storage-class={default_storage_class}"));
-        Ok(self.inside(provisioner))
+        Ok(self.on_node(provisioner))
     }
 
     pub(crate) fn proxy(&self, mode: ProxyMode) -> anyhow::Result<Process> {
-        let mut proxy = self.parts()?.proxy();
+        let mut proxy = self.config()?.proxy();
         proxy.arguments.push(format!("--proxy-mode={mode}"));
         if mode == ProxyMode::Iptables {
             // This mode's default would open the node ports on every interface of the user's machine.
             proxy.arguments.push("--nodeport-addresses=primary".to_owned());
         }
-        Ok(self.inside(proxy))
+        Ok(self.on_node(proxy))
     }
 }

@@ -25,7 +25,7 @@ pub(crate) struct Options {
     pub(crate) state_dir: PathBuf,
     /// Start only these components (comma-separated).
     #[arg(long, value_name = "COMPONENTS", value_delimiter = ',', value_enum)]
-    pub(crate) only: Vec<Part>,
+    pub(crate) only: Vec<Component>,
     /// Number of nodes; 0 starts only the control plane and needs no root. Existing nodes are never removed.
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(0..=100))]
     pub(crate) nodes: u8,
@@ -33,7 +33,7 @@ pub(crate) struct Options {
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=16))]
     pub(crate) controllers: u8,
     /// Number of store members: 1, 3 or 5. Fixed when the cluster is created [default: 1].
-    #[arg(long, value_name = "N", value_parser = members)]
+    #[arg(long, value_name = "N", value_parser = parse_store_members)]
     pub(crate) store_members: Option<u8>,
     /// API server port [default: the previous port, else 6443, else a free port].
     #[arg(long, value_name = "PORT")]
@@ -50,7 +50,8 @@ pub(crate) struct Options {
     /// Do not apply the built-in example to a new cluster.
     #[arg(long, conflicts_with = "examples")]
     pub(crate) no_examples: bool,
-    /// Do not install the default StorageClass, local-path, and remove it if it was installed. Volumes are not affected.
+    /// Do not install the default StorageClass, local-path, and remove it if it was installed. Volumes are not
+    /// affected.
     #[arg(long)]
     pub(crate) no_default_storage_class: bool,
     /// Do not run the built-in metrics server, and stop it if it is running.
@@ -59,8 +60,8 @@ pub(crate) struct Options {
     /// Do not run the recorder, and stop it if it is running. The recorded history is kept.
     #[arg(long)]
     pub(crate) no_recorder: bool,
-    /// Database of the recorder and the cloud-controller: postgres://USER:PASSWORD@HOST/DATABASE, or sqlite for files in
-    /// the state directory [default: the previous choice, else sqlite].
+    /// Database of the recorder and the cloud-controller: postgres://USER:PASSWORD@HOST/DATABASE, or sqlite for files
+    /// in the state directory [default: the previous choice, else sqlite].
     // Parsed later, because clap would print a value that it rejects.
     #[arg(long, value_name = "URL", env = "TRIREME_DATABASE_URL", hide_env_values = true)]
     pub(crate) database_url: Option<String>,
@@ -75,9 +76,9 @@ pub(crate) struct Options {
     pub(crate) examples: Option<Option<PathBuf>>,
 }
 
-/// A part of the cluster that can be left out.
+/// A component of the cluster that can be left out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
-pub(crate) enum Part {
+pub(crate) enum Component {
     /// The Raft store.
     Store,
     /// The NATS message bus.
@@ -102,59 +103,59 @@ pub(crate) enum Part {
     LocalPath,
     /// The metrics server, for `kubectl top` and autoscaling.
     MetricsServer,
-    /// The cloud-controller, for LoadBalancer Services and the nodes' instances.
+    /// The cloud controller manager, for LoadBalancer Services and the lifecycle of Nodes.
     CloudController,
     /// The recorder, for `trireme history` and `trireme audit`.
     Recorder,
 }
 
 impl Options {
-    /// The parts to start.
-    pub(crate) fn parts(&self) -> BTreeSet<Part> {
+    /// The components to start.
+    pub(crate) fn components(&self) -> BTreeSet<Component> {
         use clap::ValueEnum as _;
-        let requested = if self.only.is_empty() { Part::value_variants() } else { self.only.as_slice() };
-        let mut parts: BTreeSet<Part> = requested.iter().copied().collect();
-        if parts.contains(&Part::Kubelet) {
-            parts.insert(Part::Containerd);
+        let requested = if self.only.is_empty() { Component::value_variants() } else { self.only.as_slice() };
+        let mut components: BTreeSet<Component> = requested.iter().copied().collect();
+        if components.contains(&Component::Kubelet) {
+            components.insert(Component::Containerd);
         }
         if self.no_metrics_server {
-            parts.remove(&Part::MetricsServer);
+            components.remove(&Component::MetricsServer);
         }
         if self.no_recorder {
-            parts.remove(&Part::Recorder);
+            components.remove(&Component::Recorder);
         }
-        parts
+        components
     }
 }
 
 /// Validates a collector's URL early, since the services would reject it only after starting.
 pub(crate) fn otlp_endpoint(text: &str) -> Result<String, String> {
     let url: Option<http::Uri> = text.parse().ok();
-    let is = |url: &http::Uri| {
+    let is_valid = |url: &http::Uri| {
         matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some_and(|h| !h.is_empty())
     };
-    match url.filter(is) {
+    match url.filter(is_valid) {
         Some(_) => Ok(text.to_owned()),
-        None => Err("an http or https URL, such as http://127.0.0.1:4317".to_owned()),
+        None => Err("expected an http or https URL, such as http://127.0.0.1:4317".to_owned()),
     }
 }
 
-pub(crate) fn members(text: &str) -> Result<u8, String> {
+pub(crate) fn parse_store_members(text: &str) -> Result<u8, String> {
     match text.parse() {
         Ok(n @ (1 | 3 | 5)) => Ok(n),
-        _ => Err("1, 3 or 5".to_owned()),
+        _ => Err("expected 1, 3 or 5".to_owned()),
     }
 }
 
 /// Parses options from a command line, for tests.
 #[cfg(test)]
-pub(crate) fn options(line: &[&str]) -> Options {
+pub(crate) fn options(args: &[&str]) -> Options {
     #[derive(clap::Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         options: Options,
     }
-    <Line as clap::Parser>::parse_from([&["up"][..], line].concat()).options
+    <TestCli as clap::Parser>::parse_from([&["up"][..], args].concat()).options
 }
 
 #[cfg(test)]
@@ -162,10 +163,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_kubelet_brings_its_runtime() {
-        let parts = |only: &str| options(&[only]).parts();
-        assert_eq!(parts("--only=kubelet,dns"), [Part::Containerd, Part::Kubelet, Part::Dns].into());
-        assert_eq!(parts("--only=containerd"), [Part::Containerd].into());
+    fn kubelet_implies_containerd() {
+        let components = |only: &str| options(&[only]).components();
+        assert_eq!(
+            components("--only=kubelet,dns"),
+            [Component::Containerd, Component::Kubelet, Component::Dns].into()
+        );
+        assert_eq!(components("--only=containerd"), [Component::Containerd].into());
     }
 
     #[test]

@@ -8,9 +8,9 @@ use std::{
 
 use anyhow::{Context as _, bail};
 
-use super::options::{Options, Part};
+use super::options::{Component, Options};
 use crate::{
-    process::{self, POLL},
+    process::{self, POLL_INTERVAL},
     ready, request,
     state::State,
 };
@@ -20,7 +20,7 @@ const API_PORT: u16 = 6443;
 /// Kubernetes' default kubelet port. Some clients use it regardless of what the Node reports.
 const KUBELET_PORT: u16 = 10250;
 /// How long a killed process's port may remain in use.
-const RELEASE: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The ports of an instance, by name.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,54 +40,60 @@ impl Ports {
         options: &Options,
     ) -> anyhow::Result<Self> {
         let mut ports = state.ports()?;
-        let runs = process::pid(state, "apiserver")?.is_some();
-        let known = ports.get("apiserver").copied();
-        let deadline = Instant::now() + RELEASE;
+        let is_running = process::pid(state, "apiserver")?.is_some();
+        let previous = ports.get("apiserver").copied();
+        let deadline = Instant::now() + RELEASE_TIMEOUT;
         let api = match options.api_port {
-            Some(wanted) if runs && known != Some(wanted) => {
-                bail!("the API server runs on port {}: stop it with `trireme down` first", known.unwrap_or(API_PORT))
+            Some(requested) if is_running && previous != Some(requested) => {
+                bail!("the API server runs on port {}: stop it with `trireme down` first", previous.unwrap_or(API_PORT))
             }
-            Some(wanted) if runs || becomes(is_free, wanted, deadline) => wanted,
-            Some(wanted) => bail!("port {wanted} is in use; choose another with --api-port"),
-            None => match known {
-                Some(known) if runs || becomes(is_free, known, deadline) => known,
-                Some(known) if serves_a_copy(state, known)? => free()?,
-                Some(known) => {
-                    bail!("the API server's port {known} is in use; free it, or choose another with --api-port")
+            Some(requested) if is_running || wait_until_free(is_free, requested, deadline) => requested,
+            Some(requested) => bail!("port {requested} is in use; choose another with --api-port"),
+            None => match previous {
+                Some(previous) if is_running || wait_until_free(is_free, previous, deadline) => previous,
+                Some(previous) if serves_a_copy(state, previous)? => find_free_port()?,
+                Some(previous) => {
+                    bail!("the API server's port {previous} is in use; free it, or choose another with --api-port")
                 }
                 None if is_free(API_PORT) => API_PORT,
-                None => free()?,
+                None => find_free_port()?,
             },
         };
         ports.insert("apiserver".to_owned(), api);
         for name in names {
-            let (known, runs) = (ports.get(name).copied(), process::pid(state, &holder(name))?.is_some());
-            if let Some(shares) = kubelet(name).and_then(|n| nodes.get(&n))
-                && !runs
+            let (previous, is_running) = (ports.get(name).copied(), process::pid(state, &owner(name))?.is_some());
+            if let Some(host_network) = kubelet_node(name).and_then(|n| nodes.get(&n))
+                && !is_running
             {
-                let had_it = known == Some(KUBELET_PORT);
-                let is_left =
-                    || if had_it { becomes(is_unused, KUBELET_PORT, deadline) } else { is_unused(KUBELET_PORT) };
-                if !shares || api != KUBELET_PORT && is_left() {
+                let had_default = previous == Some(KUBELET_PORT);
+                let is_available = || {
+                    if had_default {
+                        wait_until_free(is_unused, KUBELET_PORT, deadline)
+                    } else {
+                        is_unused(KUBELET_PORT)
+                    }
+                };
+                if !host_network || api != KUBELET_PORT && is_available() {
                     ports.insert(name.clone(), KUBELET_PORT);
                     continue;
                 }
             }
-            let is_idle_store = name.starts_with("store") && !options.parts().contains(&Part::Store);
-            let is_reusable = known.is_some_and(|port| is_idle_store || runs || becomes(is_unused, port, deadline));
+            let is_idle_store = name.starts_with("store") && !options.components().contains(&Component::Store);
+            let is_reusable =
+                previous.is_some_and(|port| is_idle_store || is_running || wait_until_free(is_unused, port, deadline));
             if !is_reusable {
-                if let Some(port) = known.filter(|_| is_fixed(name, &ports)) {
+                if let Some(port) = previous.filter(|_| is_fixed(name, &ports)) {
                     bail!(
                         "the store's peer port {port} is in use, perhaps by a copy of this cluster; \
                          a store with several members cannot change its peer ports"
                     );
                 }
-                if let Some(port) = known.filter(|_| name == "resources" && state.join_address().exists()) {
+                if let Some(port) = previous.filter(|_| name == "resources" && state.join_address().exists()) {
                     bail!("the API server's gRPC port {port} is in use, and joined nodes depend on it; free it");
                 }
-                let mut port = free()?;
+                let mut port = find_free_port()?;
                 while ports.values().any(|p| *p == port) {
-                    port = free()?;
+                    port = find_free_port()?;
                 }
                 ports.insert(name.clone(), port);
             }
@@ -104,10 +110,10 @@ impl Ports {
 
 /// Forgets the ports of a moved or copied instance, except the API server's if they are free.
 pub(super) fn release(state: &State) -> anyhow::Result<()> {
-    let known = state.ports()?;
-    let mut ports = known.clone();
+    let previous = state.ports()?;
+    let mut ports = previous.clone();
     ports.retain(|name, port| {
-        is_fixed(name, &known) || matches!(name.as_str(), "apiserver" | "resources") && is_free(*port)
+        is_fixed(name, &previous) || matches!(name.as_str(), "apiserver" | "resources") && is_free(*port)
     });
     state.write_ports(&ports)
 }
@@ -120,17 +126,17 @@ fn is_fixed(name: &str, ports: &BTreeMap<String, u16>) -> bool {
 /// Whether the server on `port` has this instance's CA, as a copy that was started first does.
 fn serves_a_copy(state: &State, port: u16) -> anyhow::Result<bool> {
     let ca = state.pki().join("ca.crt");
-    let connect = async { tokio::time::timeout(ready::ATTEMPT, request::connect_tls(port, &ca)).await };
+    let connect = async { tokio::time::timeout(ready::CHECK_TIMEOUT, request::connect_tls(port, &ca)).await };
     Ok(matches!(tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(connect), Ok(Ok(_))))
 }
 
-/// The node whose kubelet listens at the port of this name.
-fn kubelet(port: &str) -> Option<u8> {
+/// The node whose kubelet listens on the named port.
+fn kubelet_node(port: &str) -> Option<u8> {
     port.strip_prefix("kubelet-")?.parse().ok()
 }
 
-/// The process that listens at the port of this name.
-fn holder(port: &str) -> String {
+/// The process that listens on the named port.
+fn owner(port: &str) -> String {
     match port {
         "resources" => "apiserver".to_owned(),
         "store" | "store-peer" | "store-health" => "store-1".to_owned(),
@@ -139,12 +145,12 @@ fn holder(port: &str) -> String {
 }
 
 /// Whether the port is free or becomes free soon. A killed process keeps its sockets until its last thread exits.
-fn becomes(free: fn(u16) -> bool, port: u16, deadline: Instant) -> bool {
-    while !free(port) {
+fn wait_until_free(is_available: fn(u16) -> bool, port: u16, deadline: Instant) -> bool {
+    while !is_available(port) {
         if Instant::now() >= deadline {
             return false;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     true
 }
@@ -159,27 +165,27 @@ fn is_unused(port: u16) -> bool {
 }
 
 /// Finds an unused port below the kernel's ephemeral range.
-fn free() -> anyhow::Result<u16> {
+fn find_free_port() -> anyhow::Result<u16> {
     use std::sync::atomic::{AtomicU16, Ordering};
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    const FIRST: u16 = 20_000;
-    const COUNT: u16 = 9_000;
+    const FIRST_PORT: u16 = 20_000;
+    const PORT_COUNT: u16 = 9_000;
     // Concurrent runs have adjacent pids, so space their starting points by more than an instance's number of ports.
-    const APART: u32 = 97;
-    let start = u16::try_from(std::process::id().wrapping_mul(APART) % u32::from(COUNT))?;
-    for _ in 0..COUNT {
-        let port = FIRST + (start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed))) % COUNT;
+    const PID_STRIDE: u32 = 97;
+    let start = u16::try_from(std::process::id().wrapping_mul(PID_STRIDE) % u32::from(PORT_COUNT))?;
+    for _ in 0..PORT_COUNT {
+        let port = FIRST_PORT + (start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed))) % PORT_COUNT;
         if is_unused(port) {
             return Ok(port);
         }
     }
-    bail!("no free port from {FIRST} to {}", FIRST + COUNT)
+    bail!("no free port from {FIRST_PORT} to {}", FIRST_PORT + PORT_COUNT)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{process::Process, process::Ready, up::options::options};
+    use crate::{process::Process, process::ReadinessCheck, up::options::options};
 
     #[test]
     fn a_port_taken_by_another_process_is_reassigned() {
@@ -192,37 +198,37 @@ mod tests {
         let port = |ports: &Ports, name: &str| ports.get(name).unwrap();
         let dns = Process {
             name: "dns".to_owned(),
-            program: "/bin/sleep".into(),
+            binary: "/bin/sleep".into(),
             arguments: vec!["600".to_owned()],
             environment: vec![],
             namespace: None,
             niceness: 0,
-            ready: Ready::Tcp(1),
+            ready: ReadinessCheck::Tcp(1),
         };
         dns.start(&state).unwrap();
-        let _taken = names.each_ref().map(|name| TcpListener::bind(("0.0.0.0", port(&before, name))).unwrap());
+        let _listeners = names.each_ref().map(|name| TcpListener::bind(("0.0.0.0", port(&before, name))).unwrap());
         let after = choose();
         process::stop(&state, &["dns".to_owned()]).unwrap();
         assert_ne!(port(&after, "scheduler"), port(&before, "scheduler"));
         assert_ne!(port(&after, "store-peer"), port(&before, "store-peer"));
-        assert_eq!(port(&after, "dns-health"), port(&before, "dns-health"), "it is the one that runs which has it");
+        assert_eq!(port(&after, "dns-health"), port(&before, "dns-health"), "a running process keeps its port");
     }
 
     #[test]
-    fn a_multi_member_store_does_not_start_beside_its_copy() {
+    fn a_multi_member_store_fails_if_a_peer_port_is_taken() {
         let directory = tempfile::tempdir().unwrap();
         let state = State::open(directory.path()).unwrap();
         let names = ["store-peer", "store-2-peer", "store-3-peer"].map(str::to_owned);
         let choose = || Ports::choose(&state, &names, &BTreeMap::new(), &options(&[]));
         let port = choose().unwrap().get("store-3-peer").unwrap();
         release(&state).unwrap();
-        let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        let _listener = TcpListener::bind(("127.0.0.1", port)).unwrap();
         assert!(choose().unwrap_err().to_string().contains(&format!("peer port {port} is in use")));
     }
 
     /// Clients that know only a Node's name expect this port.
     #[test]
-    fn kubelets_have_their_usual_port_unless_another_program_has_it() {
+    fn kubelets_use_the_default_port_unless_it_is_taken() {
         let directory = tempfile::tempdir().unwrap();
         let state = State::open(&directory.path().join("state")).unwrap();
         let names = ["kubelet-1", "kubelet-2", "kubelet-3", "kubelet-health-2"].map(str::to_owned);
@@ -240,8 +246,8 @@ mod tests {
     }
 
     #[test]
-    fn every_port_is_a_process() {
-        let held = ["resources", "dns-health", "kubelet-health-1", "containerd-stream-2", "controllers-2"].map(holder);
-        assert_eq!(held, ["apiserver", "dns", "kubelet-1", "containerd-2", "controllers-2"]);
+    fn port_names_map_to_processes() {
+        let owners = ["resources", "dns-health", "kubelet-health-1", "containerd-stream-2", "controllers-2"].map(owner);
+        assert_eq!(owners, ["apiserver", "dns", "kubelet-1", "containerd-2", "controllers-2"]);
     }
 }

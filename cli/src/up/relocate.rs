@@ -1,7 +1,7 @@
 //! Adopts a state directory that was moved or copied.
 //!
-//! The instance's ID follows its path, so a copy never shares kernel names with its original. Everything else that still
-//! refers to the former location is discarded here; API objects, certificates, images and volumes stay.
+//! The instance's ID follows its path, so a copy never shares kernel names with its original. Everything else that
+//! still refers to the former location is discarded here; API objects, certificates, images and volumes stay.
 
 use std::{fs, path::Path};
 
@@ -19,20 +19,20 @@ use crate::{
     state::State,
 };
 
-/// Host directories through which container records lead to running containers.
-const SHARED: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib/cni"];
+/// Host directories that link container records to running containers.
+const HOST_RUNTIME_DIRS: [&str; 3] = ["/run/netns", "/run/containerd", "/var/lib/cni"];
 /// A CNI configuration whose teardown does nothing.
 const NO_NETWORK: &str = r#"{"cniVersion": "0.3.1", "name": "none", "plugins": [{"type": "loopback"}]}"#;
 
 /// Prepares the directory for use at its current path. Must run before `instance.json` gets the new ID.
 pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: &Screen) -> anyhow::Result<()> {
-    let known = state.instance()?;
-    if let Some(known) = &known
+    let stored = state.instance()?;
+    if let Some(stored) = &stored
         && !state.ports()?.is_empty()
     {
-        StoreIdentity::open(state, known)?;
+        StoreIdentity::open(state, stored)?;
     }
-    if known.as_ref().is_some_and(|known| known.id == state.id()) {
+    if stored.as_ref().is_some_and(|stored| stored.id == state.id()) {
         return Ok(());
     }
     ensure!(
@@ -41,7 +41,7 @@ pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: 
          stop it with `trireme down --state-dir {}`",
         shell::quoted(state.root())
     );
-    if known.is_some() {
+    if stored.is_some() {
         database::confirm_after_relocation(state, database)?;
         screen.notice("The state directory was moved or copied; adopting it.")?;
         down::stop(state)?;
@@ -50,15 +50,16 @@ pub(super) fn adopt(state: &State, database: Option<&database::Choice>, screen: 
     Ok(())
 }
 
-/// Removes the container records and Pod addresses that node `n` has from a former location. In a copy they describe the
-/// original's running Pods, whose networks the kubelet would otherwise tear down.
+/// Removes the container records and Pod addresses that node `n` has from a former location. In a copy they describe
+/// the original's running Pods, whose networks the kubelet would otherwise tear down.
 pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runtime) -> anyhow::Result<()> {
     let state = plan.state;
     let cni = state.node(n).join("cni");
     let names = fs::read_dir(&cni).into_iter().flatten().flatten().filter_map(|e| e.file_name().into_string().ok());
     let ids = names.filter_map(|name| Some(name.strip_prefix("10-trireme-")?.strip_suffix(".conflist")?.to_owned()));
-    let former: Vec<String> = ids.filter(|id| *id != plan.instance.id && u32::from_str_radix(id, 16).is_ok()).collect();
-    if former.is_empty() {
+    let former_ids: Vec<String> =
+        ids.filter(|id| *id != plan.instance.id && u32::from_str_radix(id, 16).is_ok()).collect();
+    if former_ids.is_empty() {
         return Ok(());
     }
     let node = Node::new(plan, n);
@@ -70,13 +71,13 @@ pub(super) fn reset_node(plan: &Plan<'_>, n: u8, runtime: &tokio::runtime::Runti
     // containerd uses the first file by name.
     let placeholder = cni.join("00-none.conflist");
     fs::write(&placeholder, NO_NETWORK)?;
-    let removed = start_isolated(&containerd, state)
+    let result = start_isolated(&containerd, state)
         .and_then(|()| runtime.block_on(ready::wait(&containerd, &[&containerd], state, TIMEOUT)))
         .and_then(|()| cri::remove_pods(&node.socket()));
     process::stop(state, &processes)?;
     fs::remove_file(&placeholder)?;
-    removed?;
-    for id in former {
+    result?;
+    for id in former_ids {
         let addresses = state.node(n).join(format!("ipam/trireme-{id}"));
         if addresses.exists() {
             fs::remove_dir_all(addresses)?;
@@ -93,7 +94,7 @@ fn start_isolated(containerd: &Process, state: &State) -> anyhow::Result<()> {
         // This affects only the calling thread and the processes it starts.
         unshare(CloneFlags::CLONE_NEWNS)?;
         mount(none, "/", none, MsFlags::MS_REC | MsFlags::MS_PRIVATE, none)?;
-        for directory in SHARED.into_iter().filter(|directory| Path::new(directory).is_dir()) {
+        for directory in HOST_RUNTIME_DIRS.into_iter().filter(|directory| Path::new(directory).is_dir()) {
             mount(Some("tmpfs"), directory, Some("tmpfs"), MsFlags::empty(), none).context(directory)?;
         }
         containerd.start(state).map(drop)

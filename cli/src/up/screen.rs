@@ -12,8 +12,9 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use super::options::state_flag;
 use crate::{
-    process::{self, Process, Ready},
-    program, shell,
+    binaries,
+    process::{self, Process, ReadinessCheck},
+    shell,
     state::State,
     terminal,
 };
@@ -39,13 +40,13 @@ impl Screen {
     /// Prints a line of progress.
     pub(crate) fn progress(&self, line: &str) {
         // A closed standard error must not interrupt the start.
-        let _closed = self.bar.suspend(|| writeln!(io::stderr(), "{}", terminal::plain(line)));
+        let _closed = self.bar.suspend(|| writeln!(io::stderr(), "{}", terminal::sanitize(line)));
     }
 
     /// Reports the result of a step and passes it on.
-    pub(crate) fn step<T>(&self, what: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
+    pub(crate) fn step<T>(&self, name: &str, result: anyhow::Result<T>) -> anyhow::Result<T> {
         self.bar.set_message("");
-        self.progress(&format!("  {:<8}{what}", if result.is_ok() { "ready" } else { "failed" }));
+        self.progress(&format!("  {:<8}{name}", if result.is_ok() { "ready" } else { "failed" }));
         result
     }
 
@@ -57,17 +58,17 @@ impl Screen {
     /// Shows a step while it runs, then its result.
     pub(crate) async fn step_async<T>(
         &self,
-        what: &str,
+        name: &str,
         work: impl Future<Output = anyhow::Result<T>>,
     ) -> anyhow::Result<T> {
-        self.bar.set_message(terminal::plain(what));
+        self.bar.set_message(terminal::sanitize(name));
         let (mut work, started) = (pin!(work), Instant::now());
         loop {
             if let Ok(result) = tokio::time::timeout(REPORT_INTERVAL, &mut work).await {
-                return self.step(what, result);
+                return self.step(name, result);
             }
             if self.bar.is_hidden() {
-                self.progress(&format!("  waiting {what} ({} s)", started.elapsed().as_secs()));
+                self.progress(&format!("  waiting {name} ({} s)", started.elapsed().as_secs()));
             }
         }
     }
@@ -79,7 +80,7 @@ impl Screen {
         processes: &[Process],
         server: &str,
         network_summary: &str,
-        took: Duration,
+        elapsed: Duration,
     ) -> anyhow::Result<()> {
         self.bar.finish_and_clear();
         let mut lines = vec![format!("\n{:<16} {:>8}  ENDPOINT", "PROCESS", "PID")];
@@ -87,13 +88,13 @@ impl Screen {
             let pid = process::pid(state, &process.name)?.map_or_else(|| "-".to_owned(), |pid| pid.to_string());
             lines.push(format!("{:<16} {pid:>8}  {}", process.name, process.ready));
         }
-        lines.push(format!("\nReady in {:.1} s. Logs are in {}.", took.as_secs_f64(), state.logs().display()));
+        lines.push(format!("\nReady in {:.1} s. Logs are in {}.", elapsed.as_secs_f64(), state.logs().display()));
         if process::pid(state, "apiserver")?.is_some() {
             lines.push(format!("The API server is at {server}."));
         }
         lines.extend((!network_summary.is_empty()).then(|| network_summary.to_owned()));
         let binary = std::env::current_exe().context("failed to locate the trireme binary")?;
-        let on_path = program::find("trireme").and_then(|found| found.canonicalize().ok()).as_ref() == Some(&binary);
+        let on_path = binaries::find("trireme").and_then(|found| found.canonicalize().ok()).as_ref() == Some(&binary);
         let trireme = if on_path { "trireme".to_owned() } else { shell::quoted(&binary) };
         let flag = state_flag(state);
         lines.extend([
@@ -104,10 +105,12 @@ impl Screen {
             format!("  {trireme} status{flag}"),
             format!("  {trireme} down{flag}"),
         ]);
-        if let Some(Ready::Socket(path)) = processes.iter().find(|p| p.name == "containerd-1").map(|p| &p.ready) {
+        if let Some(ReadinessCheck::Socket(path)) =
+            processes.iter().find(|p| p.name == "containerd-1").map(|p| &p.ready)
+        {
             lines.push("\nTo inspect node-1's containers:".to_owned());
             lines.push(format!("  export CONTAINERD_ADDRESS={}\n  ctr -n k8s.io tasks ls", shell::quoted(path)));
         }
-        terminal::line(terminal::plain(&lines.join("\n")))
+        terminal::line(terminal::sanitize(&lines.join("\n")))
     }
 }

@@ -3,13 +3,13 @@
 use std::{fs, net::Ipv4Addr, path::PathBuf};
 
 use anyhow::Context as _;
-use trireme_pki::{AuthorityName, Identity, Pair, Pki};
+use trireme_pki::{CaName, Identity, Pair, Pki};
 
 use super::{database, ports::Ports, store_identity::StoreIdentity};
 use crate::{
     bus,
     node::Containerd,
-    process::{HIGH_PRIORITY, Process, Ready},
+    process::{HIGH_PRIORITY, Process, ReadinessCheck},
     state::{Instance, State},
 };
 
@@ -25,16 +25,16 @@ pub(crate) struct Plan<'a> {
     pub(crate) otlp: Option<&'a str>,
     /// The user's options for the nodes' containerd.
     pub(crate) containerd: &'a Containerd,
-    /// Whether the bus runs.
+    /// Whether the bus is running.
     pub(crate) nats: bool,
-    /// Whether the recorder runs, and so receives audit events.
+    /// Whether the recorder is running, and so receives audit events.
     pub(crate) recorder: bool,
 }
 
 const LOOPBACK: Ipv4Addr = Ipv4Addr::LOCALHOST;
 
-/// What an API server needs for the recorder, besides the audit files. Audit events are batched, so no request waits.
-const RECORDING: [&str; 5] = [
+/// API server flags for the recorder, besides the audit files. Audit events are batched, so no request waits.
+const RECORDER_FLAGS: [&str; 5] = [
     "--enable-change-feed",
     "--audit-webhook-mode=batch",
     "--audit-webhook-batch-max-wait=1s",
@@ -42,7 +42,7 @@ const RECORDING: [&str; 5] = [
     "--audit-webhook-initial-backoff=5s",
 ];
 
-/// A port's names: `store`, `store-2`, … (clients), `store-peer`, …, `store-health`, ….
+/// The name of a store port: `store`, `store-2`, … (clients), `store-peer`, …, `store-health`, ….
 pub(crate) fn store_port(n: u8, role: &str) -> String {
     match (n, role) {
         (1, "") => "store".to_owned(),
@@ -53,7 +53,7 @@ pub(crate) fn store_port(n: u8, role: &str) -> String {
 }
 
 /// The name of a controller worker, and of its port: `controllers`, `controllers-2`, ….
-pub(crate) fn worker(n: u8) -> String {
+pub(crate) fn worker_name(n: u8) -> String {
     if n == 1 { "controllers".to_owned() } else { format!("controllers-{n}") }
 }
 
@@ -64,7 +64,7 @@ pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<It
     for service in ["dns", "metrics-server", "recorder"] {
         names.extend([service.to_owned(), format!("{service}-health")]);
     }
-    names.extend((1..=workers).map(worker));
+    names.extend((1..=workers).map(worker_name));
     for n in 1..=store_members {
         names.extend(["", "peer", "health"].map(|role| store_port(n, role)));
     }
@@ -77,11 +77,17 @@ pub(crate) fn port_names(store_members: u8, workers: u8, nodes: impl Iterator<It
 
 impl Plan<'_> {
     /// A Trireme service, `trireme-<service>`, with the arguments that every service takes.
-    pub(crate) fn process(&self, name: &str, service: &str, mut arguments: Vec<String>, ready: Ready) -> Process {
-        arguments.extend(self.common());
+    pub(crate) fn process(
+        &self,
+        name: &str,
+        service: &str,
+        mut arguments: Vec<String>,
+        ready: ReadinessCheck,
+    ) -> Process {
+        arguments.extend(self.common_flags());
         Process {
             name: name.to_owned(),
-            program: self.binaries.join(format!("trireme-{service}")),
+            binary: self.binaries.join(format!("trireme-{service}")),
             arguments,
             environment: Vec::new(),
             namespace: None,
@@ -95,18 +101,18 @@ impl Plan<'_> {
         if self.instance.nodes.is_empty() { 0 } else { HIGH_PRIORITY }
     }
 
-    /// The flags of every service.
-    pub(crate) fn common(&self) -> Vec<String> {
+    /// The flags that every service takes.
+    pub(crate) fn common_flags(&self) -> Vec<String> {
         self.otlp.map(|otlp| format!("--otlp-endpoint={otlp}")).into_iter().collect()
     }
 
     /// `https://host:port` of the REST endpoint, as seen from this host or a node.
-    pub(crate) fn server(&self, host: Ipv4Addr) -> anyhow::Result<String> {
+    pub(crate) fn server_url(&self, host: Ipv4Addr) -> anyhow::Result<String> {
         Ok(format!("https://{host}:{}", self.ports.get("apiserver")?))
     }
 
     /// `https://host:port` of the gRPC endpoint.
-    pub(crate) fn resources(&self, host: Ipv4Addr) -> anyhow::Result<String> {
+    pub(crate) fn grpc_url(&self, host: Ipv4Addr) -> anyhow::Result<String> {
         Ok(format!("https://{host}:{}", self.ports.get("resources")?))
     }
 
@@ -118,23 +124,23 @@ impl Plan<'_> {
         fs::write(&file, text).with_context(|| file.display().to_string())?;
         Ok(Process {
             name: "nats".to_owned(),
-            program: crate::program::find("nats-server").unwrap_or_else(|| "nats-server".into()),
+            binary: crate::binaries::find("nats-server").unwrap_or_else(|| "nats-server".into()),
             arguments: vec![format!("--config={}", file.display())],
             environment: Vec::new(),
             namespace: None,
             niceness: self.control_plane_niceness(),
-            ready: Ready::Tcp(port),
+            ready: ReadinessCheck::Tcp(port),
         })
     }
 
-    /// How a client with this certificate reaches the bus, if there is one.
-    fn bus(&self, Pair { cert, key }: &Pair) -> anyhow::Result<Vec<String>> {
+    /// The flags that connect a client with this certificate to the bus, if there is one.
+    fn bus_flags(&self, Pair { cert, key }: &Pair) -> anyhow::Result<Vec<String>> {
         if !self.nats {
             return Ok(Vec::new());
         }
         Ok(vec![
             format!("--nats-url=tls://127.0.0.1:{}", self.ports.get("nats")?),
-            format!("--nats-ca-file={}", self.pki.authority_file(AuthorityName::Store).display()),
+            format!("--nats-ca-file={}", self.pki.ca_file(CaName::Store).display()),
             format!("--nats-cert-file={}", cert.display()),
             format!("--nats-key-file={}", key.display()),
         ])
@@ -146,10 +152,10 @@ impl Plan<'_> {
         let health = self.ports.get(&store_port(n, "health"))?;
         let pair = self.pki.issue(&Identity::store_member(&format!("store-{n}"), &[]))?;
         let Pair { cert, key } = &pair;
-        let authority = self.pki.authority_file(AuthorityName::Store);
+        let ca = self.pki.ca_file(CaName::Store);
         let StoreIdentity { token, peer_urls } = self.store;
         let members: Vec<_> = peer_urls.iter().zip(1..).map(|(url, m)| format!("store-{m}={url}")).collect();
-        // Nothing dials a single member, so it can listen on another port than it advertises.
+        // Nothing dials a single member, so it can listen on a port other than the advertised one.
         let advertised = peer_urls.get(usize::from(n) - 1).context("store.json lacks a member")?;
         let mut arguments = vec![
             format!("--name=store-{n}"),
@@ -162,31 +168,31 @@ impl Plan<'_> {
             format!("--initial-cluster-token={token}"),
             format!("--cert-file={}", cert.display()),
             format!("--key-file={}", key.display()),
-            format!("--trusted-ca-file={}", authority.display()),
+            format!("--trusted-ca-file={}", ca.display()),
             "--client-cert-auth=true".to_owned(),
             format!("--peer-cert-file={}", cert.display()),
             format!("--peer-key-file={}", key.display()),
-            format!("--peer-trusted-ca-file={}", authority.display()),
+            format!("--peer-trusted-ca-file={}", ca.display()),
             format!("--listen-metrics-urls=http://127.0.0.1:{health}"),
         ];
-        arguments.extend(self.bus(&pair)?);
-        Ok(self.process(&format!("store-{n}"), "store", arguments, Ready::Http(LOOPBACK, health)))
+        arguments.extend(self.bus_flags(&pair)?);
+        Ok(self.process(&format!("store-{n}"), "store", arguments, ReadinessCheck::Http(LOOPBACK, health)))
     }
 
     pub(crate) fn apiserver(&self) -> anyhow::Result<Process> {
         let port = self.ports.get("apiserver")?;
-        let pair = |identity: &Identity| self.pki.issue(identity);
-        let serving = pair(&apiserver_identity(self.instance))?;
-        let store = pair(&Identity::apiserver_store_client())?;
-        let kubelet = pair(&Identity::apiserver_kubelet_client())?;
-        let front = pair(&Identity::front_proxy_client())?;
-        let cluster = self.pki.authority_file(AuthorityName::Cluster);
+        let issue = |identity: &Identity| self.pki.issue(identity);
+        let serving = issue(&apiserver_identity(self.instance))?;
+        let store = issue(&Identity::apiserver_store_client())?;
+        let kubelet = issue(&Identity::apiserver_kubelet_client())?;
+        let front_proxy = issue(&Identity::front_proxy_client())?;
+        let cluster_ca = self.pki.ca_file(CaName::Cluster);
         let stores = (1..=self.instance.store_members)
             .map(|n| Ok(format!("https://127.0.0.1:{}", self.ports.get(&store_port(n, ""))?)))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let mut arguments = vec![
             format!("--etcd-servers={}", stores.join(",")),
-            format!("--etcd-cafile={}", self.pki.authority_file(AuthorityName::Store).display()),
+            format!("--etcd-cafile={}", self.pki.ca_file(CaName::Store).display()),
             format!("--etcd-certfile={}", store.cert.display()),
             format!("--etcd-keyfile={}", store.key.display()),
             "--bind-address=0.0.0.0".to_owned(),
@@ -195,7 +201,7 @@ impl Plan<'_> {
             format!("--advertise-address={}", self.instance.host_address()),
             format!("--tls-cert-file={}", serving.cert.display()),
             format!("--tls-private-key-file={}", serving.key.display()),
-            format!("--client-ca-file={}", cluster.display()),
+            format!("--client-ca-file={}", cluster_ca.display()),
             format!("--token-auth-file={}", self.pki.token_file().display()),
             format!("--service-account-key-file={}", self.pki.service_account_public_key().display()),
             format!("--service-account-signing-key-file={}", self.pki.service_account_key().display()),
@@ -206,10 +212,10 @@ impl Plan<'_> {
             "--kubelet-preferred-address-types=InternalIP,Hostname".to_owned(),
             format!("--kubelet-client-certificate={}", kubelet.cert.display()),
             format!("--kubelet-client-key={}", kubelet.key.display()),
-            format!("--kubelet-certificate-authority={}", cluster.display()),
-            format!("--requestheader-client-ca-file={}", self.pki.authority_file(AuthorityName::FrontProxy).display()),
-            format!("--proxy-client-cert-file={}", front.cert.display()),
-            format!("--proxy-client-key-file={}", front.key.display()),
+            format!("--kubelet-certificate-authority={}", cluster_ca.display()),
+            format!("--requestheader-client-ca-file={}", self.pki.ca_file(CaName::FrontProxy).display()),
+            format!("--proxy-client-cert-file={}", front_proxy.cert.display()),
+            format!("--proxy-client-key-file={}", front_proxy.key.display()),
             "--requestheader-allowed-names=front-proxy-client".to_owned(),
             "--requestheader-username-headers=X-Remote-User".to_owned(),
             "--requestheader-uid-headers=X-Remote-Uid".to_owned(),
@@ -217,44 +223,44 @@ impl Plan<'_> {
             "--requestheader-extra-headers-prefix=X-Remote-Extra-".to_owned(),
             format!("--encryption-provider-config={}", self.pki.encryption_config().display()),
         ];
-        arguments.extend(self.bus(&store)?);
+        arguments.extend(self.bus_flags(&store)?);
         if self.recorder {
             let recorder = self.ports.get("recorder")?;
             arguments.extend(crate::pki::audit::configure(self.pki, &self.state.pki(), "127.0.0.1", recorder)?);
-            arguments.extend(RECORDING.map(str::to_owned));
+            arguments.extend(RECORDER_FLAGS.map(str::to_owned));
         }
-        Ok(self.process("apiserver", "apiserver", arguments, Ready::Https(port, cluster)))
+        Ok(self.process("apiserver", "apiserver", arguments, ReadinessCheck::Https(port, cluster_ca)))
     }
 
     pub(crate) fn controllers(&self, n: u8) -> anyhow::Result<Process> {
-        let name = worker(n);
+        let name = worker_name(n);
         let port = self.ports.get(&name)?;
-        let mut arguments = self.client(&Identity::controllers(), LOOPBACK)?;
+        let mut arguments = self.client_flags(&Identity::controllers(), LOOPBACK)?;
         arguments.extend([
             "--use-service-account-credentials=true".to_owned(),
             "--allocate-node-cidrs=true".to_owned(),
             "--cluster-cidr=10.244.0.0/16".to_owned(),
             "--node-monitor-grace-period=40s".to_owned(),
-            format!("--root-ca-file={}", self.pki.authority_file(AuthorityName::Cluster).display()),
+            format!("--root-ca-file={}", self.pki.ca_file(CaName::Cluster).display()),
             format!("--service-account-private-key-file={}", self.pki.service_account_key().display()),
-            format!("--cluster-signing-cert-file={}", self.pki.authority_file(AuthorityName::Cluster).display()),
-            format!("--cluster-signing-key-file={}", self.pki.authority_key(AuthorityName::Cluster).display()),
+            format!("--cluster-signing-cert-file={}", self.pki.ca_file(CaName::Cluster).display()),
+            format!("--cluster-signing-key-file={}", self.pki.ca_key_file(CaName::Cluster).display()),
             format!("--health-bind-address=127.0.0.1:{port}"),
         ]);
-        Ok(self.process(&name, "controllers", arguments, Ready::Http(LOOPBACK, port)))
+        Ok(self.process(&name, "controllers", arguments, ReadinessCheck::Http(LOOPBACK, port)))
     }
 
     pub(crate) fn scheduler(&self) -> anyhow::Result<Process> {
         let port = self.ports.get("scheduler")?;
-        let mut arguments = self.client(&Identity::scheduler(), LOOPBACK)?;
+        let mut arguments = self.client_flags(&Identity::scheduler(), LOOPBACK)?;
         arguments.push(format!("--health-bind-address=127.0.0.1:{port}"));
-        Ok(self.process("scheduler", "scheduler", arguments, Ready::Http(LOOPBACK, port)))
+        Ok(self.process("scheduler", "scheduler", arguments, ReadinessCheck::Http(LOOPBACK, port)))
     }
 
     /// Runs with the control plane, at the address at which Pods reach this host.
     pub(crate) fn dns(&self) -> anyhow::Result<Process> {
         let health = self.ports.get("dns-health")?;
-        let mut arguments = self.client(&Identity::dns(), LOOPBACK)?;
+        let mut arguments = self.client_flags(&Identity::dns(), LOOPBACK)?;
         arguments.extend([
             // Not the hostname, which may change.
             "--hostname-override=host".to_owned(),
@@ -264,7 +270,7 @@ impl Plan<'_> {
             "--cluster-domain=cluster.local".to_owned(),
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
-        Ok(self.process("dns", "dns", arguments, Ready::Http(LOOPBACK, health)))
+        Ok(self.process("dns", "dns", arguments, ReadinessCheck::Http(LOOPBACK, health)))
     }
 
     /// Listens on the bridge, because an EndpointSlice cannot hold a loopback address.
@@ -272,52 +278,52 @@ impl Plan<'_> {
         let health = self.ports.get("metrics-server-health")?;
         let identity = Identity::metrics_server();
         let (client, serving) = (self.pki.issue(&identity)?, self.pki.issue(&Identity::metrics_server_serving())?);
-        let cluster = self.pki.authority_file(AuthorityName::Cluster);
-        let mut arguments = self.client(&identity, LOOPBACK)?;
+        let cluster_ca = self.pki.ca_file(CaName::Cluster);
+        let mut arguments = self.client_flags(&identity, LOOPBACK)?;
         arguments.extend([
             format!("--bind-address={}", self.instance.host_address()),
             format!("--secure-port={}", self.ports.get("metrics-server")?),
             format!("--tls-cert-file={}", serving.cert.display()),
             format!("--tls-private-key-file={}", serving.key.display()),
-            format!("--tls-ca-file={}", cluster.display()),
-            format!("--kubelet-certificate-authority={}", cluster.display()),
+            format!("--tls-ca-file={}", cluster_ca.display()),
+            format!("--kubelet-certificate-authority={}", cluster_ca.display()),
             format!("--kubelet-client-certificate={}", client.cert.display()),
             format!("--kubelet-client-key={}", client.key.display()),
-            format!("--requestheader-client-ca-file={}", self.pki.authority_file(AuthorityName::FrontProxy).display()),
+            format!("--requestheader-client-ca-file={}", self.pki.ca_file(CaName::FrontProxy).display()),
             "--requestheader-allowed-names=front-proxy-client".to_owned(),
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
-        Ok(self.process("metrics-server", "metrics-server", arguments, Ready::Http(LOOPBACK, health)))
+        Ok(self.process("metrics-server", "metrics-server", arguments, ReadinessCheck::Http(LOOPBACK, health)))
     }
 
     /// Listens on loopback, where only the API server needs it, so that it also runs without nodes.
     pub(crate) fn recorder(&self) -> anyhow::Result<Process> {
         let health = self.ports.get("recorder-health")?;
         let serving = self.pki.issue(&Identity::recorder_serving(&[LOOPBACK.to_string()]))?;
-        let mut arguments = self.client(&Identity::recorder(), LOOPBACK)?;
+        let mut arguments = self.client_flags(&Identity::recorder(), LOOPBACK)?;
         arguments.extend(database::flags(self.state, "recorder")?);
         arguments.extend([
             format!("--bind-address={LOOPBACK}"),
             format!("--secure-port={}", self.ports.get("recorder")?),
             format!("--tls-cert-file={}", serving.cert.display()),
             format!("--tls-private-key-file={}", serving.key.display()),
-            format!("--tls-ca-file={}", self.pki.authority_file(AuthorityName::Cluster).display()),
-            format!("--requestheader-client-ca-file={}", self.pki.authority_file(AuthorityName::FrontProxy).display()),
+            format!("--tls-ca-file={}", self.pki.ca_file(CaName::Cluster).display()),
+            format!("--requestheader-client-ca-file={}", self.pki.ca_file(CaName::FrontProxy).display()),
             "--requestheader-allowed-names=front-proxy-client".to_owned(),
             format!("--health-bind-address=127.0.0.1:{health}"),
         ]);
-        let mut recorder = self.process("recorder", "recorder", arguments, Ready::Http(LOOPBACK, health));
+        let mut recorder = self.process("recorder", "recorder", arguments, ReadinessCheck::Http(LOOPBACK, health));
         // It catches up after a burst of writes, so it leaves the CPU to the API server during one.
         recorder.niceness += 5;
         Ok(recorder)
     }
 
-    /// How a component reaches the API server at `host`: its kubeconfig and the gRPC endpoint.
-    pub(crate) fn client(&self, identity: &Identity, host: Ipv4Addr) -> anyhow::Result<Vec<String>> {
-        let kubeconfig = crate::pki::component(self.pki, &self.state.pki(), &self.server(host)?, identity)?;
+    /// The flags that connect a component to the API server at `host`: its kubeconfig and the gRPC endpoint.
+    pub(crate) fn client_flags(&self, identity: &Identity, host: Ipv4Addr) -> anyhow::Result<Vec<String>> {
+        let kubeconfig = crate::pki::issue_component(self.pki, &self.state.pki(), &self.server_url(host)?, identity)?;
         Ok(vec![
             format!("--kubeconfig={}", kubeconfig.display()),
-            format!("--resources-endpoint={}", self.resources(host)?),
+            format!("--resources-endpoint={}", self.grpc_url(host)?),
         ])
     }
 }

@@ -1,5 +1,5 @@
-//! The flags that the store derives its cluster and member IDs from. They are recorded once, in `store.json`, because the
-//! instance's ID and ports change when its state directory is moved or copied.
+//! The flags that the store derives its cluster and member IDs from. They are recorded once, in `store.json`, because
+//! the instance's ID and ports change when its state directory is moved or copied.
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
@@ -41,7 +41,7 @@ impl StoreIdentity {
             && member_id(url, &token) != id
         {
             eprintln!("recovering the store's cluster token from its data");
-            // Not found: the token was given with --set, which also overrides this one.
+            // If none matches, the token was specified with --set, which also overrides this one.
             token = recover_token(url, id).unwrap_or(token);
         }
         let identity = Self { token, peer_urls };

@@ -1,8 +1,8 @@
-//! Adds the change that preceded a fault to a diagnosis, if the cluster has a recorder.
+//! Adds the change that preceded a failure to a diagnosis, if the cluster has a recorder.
 
 use futures::future::join_all;
 use trireme_diagnosis::{
-    Answer, Change, Component, Facts, Outcome, Subject, cite_change, note_incomplete_history, note_missing_history,
+    Change, Component, Diagnosis, Facts, Outcome, Subject, cite_change, note_incomplete_history, note_missing_history,
     related_objects,
 };
 use trireme_recorder::model::{Action, History};
@@ -12,37 +12,37 @@ use crate::history::client::{self, Target};
 use crate::history::summary;
 
 /// How many of an object's latest changes are considered.
-const LIMIT: &str = "20";
+const MAX_CHANGES: &str = "20";
 
-pub(super) async fn cite(api: &Api, resources: &Resources, facts: &Facts, answer: Answer) -> Answer {
-    if !client::is_installed(resources) || answer.component == Component::Recorder {
-        return answer;
+pub(super) async fn cite(api: &Api, resources: &Resources, facts: &Facts, diagnosis: Diagnosis) -> Diagnosis {
+    if !client::is_installed(resources) || diagnosis.component == Component::Recorder {
+        return diagnosis;
     }
-    let objects = related_objects(facts, &answer);
+    let objects = related_objects(facts, &diagnosis);
     let histories = join_all(objects.iter().map(|object| history_of(api, resources, object))).await;
     let (mut changes, mut is_complete) = (Vec::new(), true);
     for (object, result) in objects.iter().zip(histories) {
         match result {
             Ok(history) => {
                 is_complete &= is_complete_since_last_change(&history);
-                changes.extend(attributed(object, history));
+                changes.extend(attributed_changes(object, history));
             }
-            // The caller may not read that object.
+            // The caller is not authorized to read that object.
             Err(Outcome::Refused(status)) if status.code < 500 => {}
-            Err(failure) => return note_missing_history(answer, &failure),
+            Err(failure) => return note_missing_history(diagnosis, &failure),
         }
     }
-    let evidence = answer.evidence.len();
-    let answer = cite_change(answer, &changes, facts.now);
-    let is_cited = answer.evidence.len() > evidence;
-    if is_cited && !is_complete { note_incomplete_history(answer) } else { answer }
+    let evidence_len = diagnosis.evidence.len();
+    let diagnosis = cite_change(diagnosis, &changes, facts.now);
+    let is_cited = diagnosis.evidence.len() > evidence_len;
+    if is_cited && !is_complete { note_incomplete_history(diagnosis) } else { diagnosis }
 }
 
 async fn history_of(api: &Api, resources: &Resources, object: &Subject) -> Result<History, Outcome> {
-    let Some(resource) = resources.called(&object.kind) else { return Ok(History::default()) };
+    let Some(resource) = resources.by_name(&object.kind) else { return Ok(History::default()) };
     let namespace = if resource.namespaced { object.namespace.as_str() } else { "" };
     let target = Target { resource: resource.name(), namespace, name: &object.name };
-    client::history(api, &target, &[("skipStatus", "true"), ("limit", LIMIT)]).await
+    client::history(api, &target, &[("skipStatus", "true"), ("limit", MAX_CHANGES)]).await
 }
 
 /// Whether no change can have followed the last one with a known user.
@@ -53,7 +53,7 @@ fn is_complete_since_last_change(history: &History) -> bool {
     history.recorded_until.is_none() && !has_gap
 }
 
-fn attributed(object: &Subject, history: History) -> Vec<Change> {
+fn attributed_changes(object: &Subject, history: History) -> Vec<Change> {
     let attributed = history
         .changes
         .into_iter()

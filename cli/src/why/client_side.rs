@@ -32,7 +32,7 @@ pub(super) fn check(manifest: &Value, namespace: &str) -> Option<Problem> {
 fn annotation_bytes(manifest: &Value, namespace: &str) -> usize {
     let mut annotations = manifest["metadata"]["annotations"].as_object().cloned().unwrap_or_default();
     annotations.remove(LAST_APPLIED);
-    let own: usize = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
+    let existing: usize = annotations.iter().map(|(key, value)| key.len() + value.as_str().map_or(0, str::len)).sum();
     let mut copy = manifest.clone();
     copy["metadata"]["annotations"] = annotations.into();
     if !namespace.is_empty() {
@@ -41,5 +41,5 @@ fn annotation_bytes(manifest: &Value, namespace: &str) -> usize {
     let copy = format!("{copy}\n");
     // Go writes these characters as six-byte escapes.
     let escapes: usize = copy.matches(['<', '>', '&', '\u{2028}', '\u{2029}']).map(|found| 6 - found.len()).sum();
-    own + LAST_APPLIED.len() + copy.len() + escapes
+    existing + LAST_APPLIED.len() + copy.len() + escapes
 }

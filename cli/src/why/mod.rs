@@ -1,12 +1,12 @@
 //! `trireme why KIND/NAME`: names the component that blocks an object, with evidence.
 //!
-//! It reads only through the API, as the calling user. `gather.rs` makes a bounded number of requests, whose failures are
-//! findings too, `trireme-diagnosis` applies the rules, and `attempt.rs` submits manifests as dry runs.
+//! It reads only through the API, as the calling user. `gather.rs` makes a bounded number of requests, whose failures
+//! are findings too, `trireme-diagnosis` applies the rules, and `dry_run.rs` submits manifests as dry runs.
 
-mod attempt;
 mod changes;
 mod client_side;
-mod file;
+mod dependencies;
+mod dry_run;
 mod gather;
 mod print;
 
@@ -14,13 +14,13 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use jiff::Timestamp;
-use trireme_diagnosis::{Answer, Call, Component, Facts, Outcome, Purpose, Subject, diagnose};
+use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Outcome, Purpose, Subject, diagnose};
 use trireme_machinery::names;
 
 use crate::access::{Access, Api, Resources};
 use crate::{manifests, terminal};
 
-/// What to explain.
+/// The command line.
 #[derive(clap::Args, Debug)]
 pub(crate) struct Options {
     /// The object, as `KIND/NAME` or `KIND NAME`.
@@ -51,28 +51,28 @@ pub(crate) enum Output {
 /// Diagnoses the object, and prints the result.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let answer = runtime.block_on(explain(options))?;
+    let diagnosis = runtime.block_on(explain(options))?;
     match options.output {
-        Output::Json => terminal::line(serde_json::to_string_pretty(&answer)?),
-        Output::Text => terminal::line(print::text(&answer, Timestamp::now()).trim_end()),
+        Output::Json => terminal::line(serde_json::to_string_pretty(&diagnosis)?),
+        Output::Text => terminal::line(print::text(&diagnosis, Timestamp::now()).trim_end()),
     }
 }
 
-async fn explain(options: &Options) -> anyhow::Result<Answer> {
+async fn explain(options: &Options) -> anyhow::Result<Diagnosis> {
     let api = match Api::open(&options.access).await {
         Ok(api) => api,
-        Err(fault) => return Ok(closed(fault, "kubeconfig", None).await),
+        Err(outcome) => return Ok(diagnose_unreachable(outcome, "kubeconfig", None).await),
     };
     let resources = match Resources::read(&api).await {
         Ok(resources) => resources,
-        Err(fault) => return Ok(closed(fault, "GET /apis", Some(&api)).await),
+        Err(outcome) => return Ok(diagnose_unreachable(outcome, "GET /apis", Some(&api)).await),
     };
     if options.filename.is_empty() {
-        let (kind, name) = named(&options.object)?;
+        let (kind, name) = parse_object_ref(&options.object)?;
         return explain_one(&api, &resources, kind, name).await;
     }
     let namespace = options.access.namespace.as_deref().filter(|namespace| !namespace.is_empty());
-    attempt::explain(&api, &resources, &files(options)?, namespace).await
+    dry_run::explain(&api, &resources, &files(options)?, namespace).await
 }
 
 /// Expands the `-f` arguments. Each is an existing path or a comma-separated list.
@@ -88,8 +88,8 @@ fn files(options: &Options) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Diagnoses what blocks this object.
-pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, name: &str) -> anyhow::Result<Answer> {
-    let resource = resources.called(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
+pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, name: &str) -> anyhow::Result<Diagnosis> {
+    let resource = resources.by_name(kind).with_context(|| format!("the API server has no resource named {kind:?}"))?;
     let namespace = if resource.namespaced { api.namespace.as_str() } else { "" };
     check_path_segment("name", name)?;
     check_path_segment("namespace", namespace)?;
@@ -97,10 +97,10 @@ pub(crate) async fn explain_one(api: &Api, resources: &Resources, kind: &str, na
     Ok(changes::cite(api, resources, &facts, diagnose(&facts)).await)
 }
 
-/// Kind and name, in one word or two.
-pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
-    let found = match words {
-        [one] => one.split_once('/'),
+/// Parses `KIND/NAME` or `KIND NAME`.
+pub(crate) fn parse_object_ref(args: &[String]) -> anyhow::Result<(&str, &str)> {
+    let found = match args {
+        [arg] => arg.split_once('/'),
         [kind, name] => Some((kind.as_str(), name.as_str())),
         _ => None,
     };
@@ -110,28 +110,28 @@ pub(crate) fn named(words: &[String]) -> anyhow::Result<(&str, &str)> {
     }
 }
 
-/// Checks that a word is valid in a request path.
-pub(crate) fn check_path_segment(what: &str, word: &str) -> anyhow::Result<()> {
-    match names::is_path_segment(word).as_slice() {
+/// Checks that a value is a valid segment of a request path.
+pub(crate) fn check_path_segment(field: &str, segment: &str) -> anyhow::Result<()> {
+    match names::is_path_segment(segment).as_slice() {
         [] => Ok(()),
-        faults => bail!("invalid {what} {word:?}: it {}", faults.join(", and ")),
+        errors => bail!("invalid {field} {segment:?}: it {}", errors.join(", and ")),
     }
 }
 
 /// The diagnosis for an API server that cannot be reached.
-async fn closed(fault: Outcome, request: &str, api: Option<&Api>) -> Answer {
+async fn diagnose_unreachable(outcome: Outcome, request: &str, api: Option<&Api>) -> Diagnosis {
     let mut facts = Facts::new(Timestamp::now(), Subject { kind: "the request".to_owned(), ..Subject::default() });
     if let Some(api) = api {
         facts.expired = api.expired.clone();
         facts.failing = gather::failing_checks(api).await;
     }
-    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Subject, outcome: fault });
+    facts.calls.push(Call { request: request.to_owned(), purpose: Purpose::Subject, outcome });
     diagnose(&facts)
 }
 
 /// Whether the diagnosis reports a problem.
-fn is_problem(answer: &Answer) -> bool {
-    answer.component != Component::None
+fn is_problem(diagnosis: &Diagnosis) -> bool {
+    diagnosis.component != Component::None
 }
 
 #[cfg(test)]
@@ -139,12 +139,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_is_one_word_or_two() {
-        let words = |all: &[&str]| all.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>();
-        assert_eq!(named(&words(&["deploy/web"])).unwrap(), ("deploy", "web"));
-        assert_eq!(named(&words(&["pod", "a"])).unwrap(), ("pod", "a"));
-        for wrong in [&["web"][..], &["pod/"], &["/a"]] {
-            assert!(named(&words(wrong)).is_err(), "{wrong:?}");
+    fn parses_kind_and_name_from_one_or_two_arguments() {
+        let args = |items: &[&str]| items.iter().map(|item| (*item).to_owned()).collect::<Vec<_>>();
+        assert_eq!(parse_object_ref(&args(&["deploy/web"])).unwrap(), ("deploy", "web"));
+        assert_eq!(parse_object_ref(&args(&["pod", "a"])).unwrap(), ("pod", "a"));
+        for invalid in [&["web"][..], &["pod/"], &["/a"]] {
+            assert!(parse_object_ref(&args(invalid)).is_err(), "{invalid:?}");
         }
     }
 
@@ -172,10 +172,10 @@ mod tests {
     }
 
     #[test]
-    fn what_would_lead_elsewhere_is_no_name() {
+    fn rejects_path_traversal_in_names() {
         assert!(check_path_segment("name", "system:node a").is_ok());
-        for wrong in [".", "..", "../x", "a%2fb"] {
-            assert!(check_path_segment("name", wrong).is_err(), "{wrong}");
+        for invalid in [".", "..", "../x", "a%2fb"] {
+            assert!(check_path_segment("name", invalid).is_err(), "{invalid}");
         }
     }
 }

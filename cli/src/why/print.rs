@@ -3,38 +3,39 @@
 use std::fmt::Write as _;
 
 use jiff::Timestamp;
-use trireme_diagnosis::{Answer, Component};
+use trireme_diagnosis::{Component, Diagnosis};
 use trireme_machinery::time;
 
-use crate::terminal::plain;
+use crate::terminal::sanitize;
 
 /// The maximum length of one piece of evidence.
-const LONG: usize = 400;
+const MAX_EVIDENCE_CHARS: usize = 400;
 
 /// Formats a diagnosis in a few lines: the component and reason, the evidence, and the remedy.
-pub(super) fn text(answer: &Answer, now: Timestamp) -> String {
-    let mut text = match answer.component {
-        Component::None if answer.is_inconclusive() => "not fully checked".to_owned(),
+pub(super) fn text(diagnosis: &Diagnosis, now: Timestamp) -> String {
+    let mut text = match diagnosis.component {
+        Component::None if diagnosis.is_inconclusive() => "not fully checked".to_owned(),
         Component::None => "nothing is wrong".to_owned(),
-        component => format!("{component}: {}", answer.reason),
+        component => format!("{component}: {}", diagnosis.reason),
     };
-    if let Some(since) = answer.since {
+    if let Some(since) = diagnosis.since {
         let age = age(now.duration_since(since).as_secs());
         text = format!("{text}, since {} ({age})", time::format(since));
     }
     // Writing to a String cannot fail.
-    let _ = writeln!(text, "\n  {}", answer.sentence);
-    for one in &answer.evidence {
-        let excerpt: String = one.text.chars().take(LONG).collect();
-        let _ = write!(text, "\n  {:?} {}\n    {}\n", one.kind, one.reference, excerpt.replace('\n', "\n    "));
+    let _ = writeln!(text, "\n  {}", diagnosis.sentence);
+    for evidence in &diagnosis.evidence {
+        let excerpt: String = evidence.text.chars().take(MAX_EVIDENCE_CHARS).collect();
+        let _ =
+            write!(text, "\n  {:?} {}\n    {}\n", evidence.kind, evidence.reference, excerpt.replace('\n', "\n    "));
     }
-    if !answer.next.is_empty() {
+    if !diagnosis.next.is_empty() {
         text.push_str("\nnext\n");
-        for step in &answer.next {
+        for step in &diagnosis.next {
             let _ = writeln!(text, "  {step}");
         }
     }
-    plain(&text)
+    sanitize(&text)
 }
 
 /// `5s ago`, `3m ago`, as kubectl shows ages.

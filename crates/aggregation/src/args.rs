@@ -9,7 +9,8 @@ pub struct AggregationArgs {
     /// Address to serve the API on
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::UNSPECIFIED))]
     pub(crate) bind_address: IpAddr,
-    /// Address at which API servers reach this server [default: --bind-address, else the default route's source address]
+    /// Address at which API servers reach this server [default: --bind-address, else the default route's source
+    /// address]
     #[arg(long, value_name = "IP")]
     pub(crate) advertise_address: Option<IpAddr>,
     /// Serving certificate, valid for this server's Service in kube-system

@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_review_and_the_denial_describe_the_request() {
+    fn review_and_denial_describe_the_request() {
         let group = "metrics.k8s.io";
         let attributes = ResourceAccess {
             verb: "list",

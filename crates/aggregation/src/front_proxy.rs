@@ -2,13 +2,13 @@
 
 use trireme_machinery::status::Status;
 use trireme_service::access::{Caller, IdentityHeaders};
-use trireme_service::tls::Authorities;
+use trireme_service::tls::CaBundle;
 
 use crate::{AggregationArgs, Request};
 
 /// Accepts the identity headers of requests that an API server proxied.
 pub struct FrontProxy {
-    authorities: Authorities,
+    client_ca: CaBundle,
     allowed_names: Vec<String>,
     headers: IdentityHeaders,
 }
@@ -20,7 +20,7 @@ impl FrontProxy {
     /// The CA file cannot be read.
     pub fn new(args: &AggregationArgs) -> anyhow::Result<Self> {
         Ok(Self {
-            authorities: Authorities::from_file(&args.requestheader_client_ca_file)?,
+            client_ca: CaBundle::from_file(&args.requestheader_client_ca_file)?,
             allowed_names: args.requestheader_allowed_names.clone(),
             headers: IdentityHeaders {
                 username: vec!["x-remote-user".to_owned()],
@@ -36,7 +36,7 @@ impl FrontProxy {
     /// # Errors
     /// 401 for any other client.
     pub fn verify(&self, request: &Request<'_>) -> Result<(), Status> {
-        let proxy = self.authorities.verify_client(request.chain).map_err(|_| unauthorized())?;
+        let proxy = self.client_ca.verify_client(request.chain).map_err(|_| unauthorized())?;
         let is_allowed = self.allowed_names.is_empty() || self.allowed_names.contains(&proxy.common_name);
         if is_allowed { Ok(()) } else { Err(unauthorized()) }
     }
@@ -44,7 +44,7 @@ impl FrontProxy {
     /// The user on whose behalf an API server sent the request.
     ///
     /// # Errors
-    /// 401 if the client is no API server, or names no user.
+    /// 401 if the client is not an API server, or specifies no user.
     pub fn authenticate(&self, request: &Request<'_>) -> Result<Caller, Status> {
         self.verify(request)?;
         let headers = request.head.headers.iter();

@@ -15,7 +15,7 @@ pub struct ApiGroup {
     /// The `APIResource`s of each version, as an array.
     pub resources: fn() -> Value,
     /// Whether API servers serve the discovery documents themselves, so that an outage of this server does not fail
-    /// discovery. This is only safe for a group that namespace deletion and garbage collection have nothing to do in.
+    /// discovery. This is only safe for a group that namespace deletion and garbage collection can ignore.
     pub static_discovery: bool,
 }
 
@@ -24,7 +24,7 @@ pub struct ApiGroup {
 pub enum Path<'a> {
     /// This discovery document.
     Discovery(Value),
-    /// Something below a version.
+    /// A path below a version.
     Resource {
         /// One of the served versions.
         version: &'static str,
@@ -41,8 +41,8 @@ impl ApiGroup {
     pub fn parse<'a>(&self, path: &'a str) -> Result<Path<'a>, Status> {
         let segments: Vec<&str> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let document = match segments.as_slice() {
-            ["apis"] => json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [self.document()]}),
-            ["apis", group] if *group == self.name => self.document(),
+            ["apis"] => json!({"kind": "APIGroupList", "apiVersion": "v1", "groups": [self.group_document()]}),
+            ["apis", group] if *group == self.name => self.group_document(),
             ["apis", group, version, rest @ ..] if *group == self.name => {
                 let served = self.versions.iter().find(|served| *served == version);
                 let version = *served.ok_or_else(Status::unknown_resource)?;
@@ -57,7 +57,7 @@ impl ApiGroup {
     }
 
     /// The name of the server's Service in kube-system. The prefix keeps it apart from upstream's manifests.
-    pub(crate) fn service(&self) -> String {
+    pub(crate) fn service_name(&self) -> String {
         format!("trireme-{}", self.server)
     }
 
@@ -67,7 +67,7 @@ impl ApiGroup {
         json!({"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": group_version, "resources": resources})
     }
 
-    fn document(&self) -> Value {
+    fn group_document(&self) -> Value {
         let entry = |version: &&str| json!({"groupVersion": format!("{}/{version}", self.name), "version": version});
         let versions: Vec<Value> = self.versions.iter().map(entry).collect();
         json!({

@@ -14,7 +14,7 @@ use trireme_client::{
 };
 use trireme_machinery::{conditions, meta};
 use trireme_service::health::Flag;
-use trireme_service::tls::Authorities;
+use trireme_service::tls::CaBundle;
 
 use crate::ApiGroup;
 
@@ -22,14 +22,14 @@ const NAMESPACE: &str = "kube-system";
 /// Trireme's API servers serve this annotation's value as the version's discovery document.
 const DISCOVERY_ANNOTATION: &str = "trireme.dev/discovery";
 const SYNC_INTERVAL: Duration = Duration::from_secs(10);
-/// The interval until the API is available.
-const RETRY: Duration = Duration::from_millis(250);
+/// The retry interval until the API is available.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Keeps a server registered with the aggregator.
 pub struct Registrar {
     group: &'static ApiGroup,
     endpoint: SocketAddr,
-    ca: Authorities,
+    ca: CaBundle,
     services: DynApi,
     slices: DynApi,
     api_services: DynApi,
@@ -45,7 +45,7 @@ enum State {
 }
 
 impl Registrar {
-    pub(crate) fn new(client: &Client, group: &'static ApiGroup, endpoint: SocketAddr, ca: Authorities) -> Self {
+    pub(crate) fn new(client: &Client, group: &'static ApiGroup, endpoint: SocketAddr, ca: CaBundle) -> Self {
         Self {
             group,
             endpoint,
@@ -76,7 +76,7 @@ impl Registrar {
             }
             failures = if ready.get() { 0 } else { failures.saturating_add(1) };
             // Polls quickly at startup, but not forever.
-            let interval = if failures == 0 { SYNC_INTERVAL } else { RETRY.saturating_mul(1 + failures / 8) };
+            let interval = if failures == 0 { SYNC_INTERVAL } else { RETRY_INTERVAL.saturating_mul(1 + failures / 8) };
             tokio::time::sleep(interval.min(SYNC_INTERVAL)).await;
         }
     }
@@ -87,17 +87,17 @@ impl Registrar {
     /// A request to the API server failed.
     pub async fn unregister(&self) -> anyhow::Result<()> {
         let unregister = async {
-            self.withdraw(&self.read().await?).await?;
-            delete(&self.slices, &self.group.service(), &DeleteParams::default()).await
+            self.delete_owned(&self.get_api_services().await?).await?;
+            delete(&self.slices, &self.group.service_name(), &DeleteParams::default()).await
         };
         Ok(untraced(unregister).await?)
     }
 
     async fn sync(&self) -> Result<State, Error> {
-        let present = self.read().await?;
+        let existing = self.get_api_services().await?;
         // One server must serve the whole group, or clients of different versions would see different data.
-        if let Some(foreign) = present.iter().find(|api_service| !is_own(self.group, api_service)) {
-            self.withdraw(&present).await?;
+        if let Some(foreign) = existing.iter().find(|api_service| !is_owned(self.group, api_service)) {
+            self.delete_owned(&existing).await?;
             return Ok(State::Superseded(meta::name(foreign).to_owned()));
         }
         self.ensure(&self.services, service(self.group, self.endpoint)).await?;
@@ -106,49 +106,49 @@ impl Registrar {
         }
         let mut applied = Vec::new();
         for (version, priority) in self.group.versions.iter().zip(std::iter::once(200).chain(std::iter::repeat(100))) {
-            let mut wanted = api_service(self.group, version, priority, service_port(self.endpoint), &self.ca.pem());
-            // Another server may have registered since the read. Either way that makes the apply conflict.
-            let known = present.iter().find(|known| meta::name(known) == meta::name(&wanted));
-            if let Some(known) = known {
-                wanted["metadata"]["resourceVersion"] = known["metadata"]["resourceVersion"].clone();
+            let mut desired = api_service(self.group, version, priority, service_port(self.endpoint), &self.ca.pem());
+            // If another server has registered since the read, the apply conflicts, whether it creates or updates.
+            let current = existing.iter().find(|current| meta::name(current) == meta::name(&desired));
+            if let Some(current) = current {
+                desired["metadata"]["resourceVersion"] = current["metadata"]["resourceVersion"].clone();
             }
-            applied.push(match known {
-                Some(known) if contains(known, &wanted) => known.clone(),
-                _ => self.apply(&self.api_services, wanted, known.is_some()).await?,
+            applied.push(match current {
+                Some(current) if contains(current, &desired) => current.clone(),
+                _ => self.apply(&self.api_services, desired, current.is_some()).await?,
             });
         }
         Ok(availability(&applied))
     }
 
     /// Reads before it writes: even a write that changes nothing is traced and audited.
-    async fn ensure(&self, api: &DynApi, wanted: Value) -> Result<(), Error> {
-        let present = api.get(meta::name(&wanted)).await;
-        if !present.is_ok_and(|present| contains(present.value(), &wanted)) {
-            self.apply(api, wanted, true).await?;
+    async fn ensure(&self, api: &DynApi, desired: Value) -> Result<(), Error> {
+        let existing = api.get(meta::name(&desired)).await;
+        if !existing.is_ok_and(|existing| contains(existing.value(), &desired)) {
+            self.apply(api, desired, true).await?;
         }
         Ok(())
     }
 
     async fn apply(&self, api: &DynApi, object: Value, force: bool) -> Result<Value, Error> {
         let name = meta::name(&object).to_owned();
-        let params = PatchParams { force, ..PatchParams::apply(self.group.service()) };
+        let params = PatchParams { force, ..PatchParams::apply(self.group.service_name()) };
         Ok(api.patch(&name, &params, &Patch::Apply(object)).await?.value().clone())
     }
 
-    async fn read(&self) -> Result<Vec<Value>, Error> {
-        let mut present = Vec::new();
+    async fn get_api_services(&self) -> Result<Vec<Value>, Error> {
+        let mut existing = Vec::new();
         for version in self.group.versions {
             let api_service = self.api_services.get_opt(&format!("{version}.{}", self.group.name)).await?;
-            present.extend(api_service.map(|api_service| api_service.value().clone()));
+            existing.extend(api_service.map(|api_service| api_service.value().clone()));
         }
-        Ok(present)
+        Ok(existing)
     }
 
-    async fn withdraw(&self, present: &[Value]) -> Result<(), Error> {
-        for own in present.iter().filter(|api_service| is_own(self.group, api_service)) {
-            let resource_version = own["metadata"]["resourceVersion"].as_str().map(str::to_owned);
+    async fn delete_owned(&self, existing: &[Value]) -> Result<(), Error> {
+        for owned in existing.iter().filter(|api_service| is_owned(self.group, api_service)) {
+            let resource_version = owned["metadata"]["resourceVersion"].as_str().map(str::to_owned);
             let preconditions = Some(Preconditions { uid: None, resource_version });
-            delete(&self.api_services, meta::name(own), &DeleteParams { preconditions, ..DeleteParams::default() })
+            delete(&self.api_services, meta::name(owned), &DeleteParams { preconditions, ..DeleteParams::default() })
                 .await?;
         }
         Ok(())
@@ -181,25 +181,27 @@ async fn delete(api: &DynApi, name: &str, params: &DeleteParams) -> Result<(), E
     }
 }
 
-/// Whether `present` has every field of `wanted`, besides any that were defaulted.
-fn contains(present: &Value, wanted: &Value) -> bool {
-    match (present, wanted) {
-        (Value::Object(_), Value::Object(wanted)) => wanted.iter().all(|(key, value)| contains(&present[key], value)),
-        (Value::Array(present), Value::Array(wanted)) => {
-            present.len() == wanted.len()
-                && present.iter().zip(wanted).all(|(present, wanted)| contains(present, wanted))
+/// Whether `existing` has every field of `desired`. Extra fields, such as defaults, are ignored.
+fn contains(existing: &Value, desired: &Value) -> bool {
+    match (existing, desired) {
+        (Value::Object(_), Value::Object(desired)) => {
+            desired.iter().all(|(key, value)| contains(&existing[key], value))
         }
-        _ => present == wanted,
+        (Value::Array(existing), Value::Array(desired)) => {
+            existing.len() == desired.len()
+                && existing.iter().zip(desired).all(|(existing, desired)| contains(existing, desired))
+        }
+        _ => existing == desired,
     }
 }
 
-fn is_own(group: &ApiGroup, api_service: &Value) -> bool {
+fn is_owned(group: &ApiGroup, api_service: &Value) -> bool {
     let service = &api_service["spec"]["service"];
-    service["namespace"] == NAMESPACE && service["name"] == group.service()
+    service["namespace"] == NAMESPACE && service["name"] == group.service_name()
 }
 
 fn availability(api_services: &[Value]) -> State {
-    let Some(failing) = api_services.iter().find(|api_service| !conditions::holds(api_service, "Available")) else {
+    let Some(failing) = api_services.iter().find(|api_service| !conditions::is_true(api_service, "Available")) else {
         return State::Available;
     };
     let message = conditions::find(failing, "Available").and_then(|condition| condition["message"].as_str());
@@ -214,7 +216,8 @@ fn service_port(endpoint: SocketAddr) -> u16 {
     if endpoint.ip().is_loopback() { endpoint.port() } else { 443 }
 }
 
-/// An EndpointSlice cannot hold a loopback address, so a server on the API server's own host gets an ExternalName Service.
+/// An EndpointSlice cannot hold a loopback address, so a server on the API server's own host gets an ExternalName
+/// Service.
 fn service(group: &ApiGroup, endpoint: SocketAddr) -> Value {
     let spec = match endpoint.ip() {
         IpAddr::V4(ip) if ip.is_loopback() => json!({"type": "ExternalName", "externalName": ip.to_string()}),
@@ -224,20 +227,20 @@ fn service(group: &ApiGroup, endpoint: SocketAddr) -> Value {
     json!({
         "apiVersion": "v1",
         "kind": "Service",
-        "metadata": {"name": group.service(), "namespace": NAMESPACE},
+        "metadata": {"name": group.service_name(), "namespace": NAMESPACE},
         "spec": spec,
     })
 }
 
 fn endpoint_slice(group: &ApiGroup, endpoint: SocketAddr) -> Value {
     let labels = json!({
-        "kubernetes.io/service-name": group.service(),
+        "kubernetes.io/service-name": group.service_name(),
         "endpointslice.kubernetes.io/managed-by": format!("{}.trireme.dev", group.server),
     });
     json!({
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
-        "metadata": {"name": group.service(), "namespace": NAMESPACE, "labels": labels},
+        "metadata": {"name": group.service_name(), "namespace": NAMESPACE, "labels": labels},
         "addressType": family(endpoint),
         "endpoints": [{"addresses": [endpoint.ip().to_string()], "conditions": {"ready": true}}],
         "ports": [{"name": "https", "protocol": "TCP", "port": endpoint.port()}],
@@ -258,7 +261,7 @@ fn api_service(group: &ApiGroup, version: &str, priority: i32, port: u16, ca: &[
             "version": version,
             "groupPriorityMinimum": 100,
             "versionPriority": priority,
-            "service": {"namespace": NAMESPACE, "name": group.service(), "port": port},
+            "service": {"namespace": NAMESPACE, "name": group.service_name(), "port": port},
             "caBundle": STANDARD.encode(ca),
         },
     })
@@ -270,23 +273,23 @@ mod tests {
     use crate::group::tests::GROUP;
 
     #[test]
-    fn an_api_service_belongs_to_the_server_that_it_points_to() {
+    fn api_service_is_owned_by_its_target_server() {
         let mut object = api_service(&GROUP, "v1beta1", 100, 443, b"");
-        assert!(is_own(&GROUP, &object));
+        assert!(is_owned(&GROUP, &object));
         object["spec"]["service"]["name"] = json!("metrics-server");
-        assert!(!is_own(&GROUP, &object));
+        assert!(!is_owned(&GROUP, &object));
         object["spec"]["service"] = Value::Null;
-        assert!(!is_own(&GROUP, &object));
+        assert!(!is_owned(&GROUP, &object));
     }
 
     #[test]
-    fn only_a_difference_in_the_wanted_fields_needs_a_write() {
-        let wanted = service(&GROUP, "10.0.0.1:4443".parse().unwrap());
-        let mut present = wanted.clone();
-        present["spec"]["clusterIP"] = json!("10.96.0.9");
-        assert!(contains(&present, &wanted));
-        present["spec"]["ports"][0]["targetPort"] = json!(1);
-        assert!(!contains(&present, &wanted));
+    fn only_desired_fields_are_compared() {
+        let desired = service(&GROUP, "10.0.0.1:4443".parse().unwrap());
+        let mut existing = desired.clone();
+        existing["spec"]["clusterIP"] = json!("10.96.0.9");
+        assert!(contains(&existing, &desired));
+        existing["spec"]["ports"][0]["targetPort"] = json!(1);
+        assert!(!contains(&existing, &desired));
     }
 
     #[test]

@@ -21,8 +21,8 @@ use tracing::{Instrument as _, Span};
 use trireme_client::Client;
 use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
-use trireme_service::pages::Page;
-use trireme_service::tls::{self, Authorities, CertificateDer, ClientAuth, Connection, Identity, Incoming};
+use trireme_service::endpoints::EndpointResponse;
+use trireme_service::tls::{self, CaBundle, CertificateDer, ClientAuth, Connection, Identity, Incoming};
 use trireme_telemetry::attributes::{HTTP_METHOD, HTTP_STATUS, URL_PATH};
 use trireme_telemetry::{Kind, Parent, SpanExt as _, span};
 
@@ -63,7 +63,7 @@ pub struct Response {
 pub struct Listener {
     incoming: Incoming,
     endpoint: SocketAddr,
-    ca: Authorities,
+    ca: CaBundle,
 }
 
 impl Request<'_> {
@@ -93,8 +93,8 @@ impl From<Status> for Response {
     }
 }
 
-impl From<Page> for Response {
-    fn from(page: Page) -> Self {
+impl From<EndpointResponse> for Response {
+    fn from(page: EndpointResponse) -> Self {
         Self { code: page.status, content_type: page.content_type, body: page.body.into() }
     }
 }
@@ -114,7 +114,7 @@ impl Listener {
             .context("found no address at which API servers can reach this server: set --advertise-address")?;
         Ok(Self {
             endpoint: SocketAddr::new(advertised, listener.local_addr()?.port()),
-            ca: Authorities::from_file(&args.tls_ca_file)?,
+            ca: CaBundle::from_file(&args.tls_ca_file)?,
             incoming: tls::incoming(listener, Some(tls)),
         })
     }

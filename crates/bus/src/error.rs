@@ -6,9 +6,9 @@ pub enum Error {
     /// The server's address or credentials are invalid.
     #[error("NATS {address:?}: {reason}")]
     Nats {
-        /// The address as given.
+        /// The configured address, without credentials.
         address: String,
-        /// What is wrong.
+        /// Why it is invalid.
         reason: String,
     },
     /// The client's task has exited, because the process is shutting down.

@@ -1,7 +1,7 @@
 //! The watch event bus, on which the store's leader publishes applied revisions to the API servers.
 //!
-//! The store is the source of truth. Messages may be lost, delayed, duplicated or reordered, and subscribers detect that,
-//! so nothing here blocks, retries or buffers for a message.
+//! The store is the source of truth. Messages may be lost, delayed, duplicated or reordered, and subscribers detect
+//! that, so nothing here blocks, retries or buffers for a message.
 //!
 //! - [`Bus`] is the transport: core NATS on the subject `watch.<cluster id>`, or an in-process channel.
 //! - The store's leader publishes one [`BusMessage`] per revision, and its [`Head`] every 250 ms. A [`Publisher`] does
@@ -11,7 +11,7 @@
 //!
 //! Invariants:
 //! - [`Publisher::publish`] never blocks.
-//! - A message larger than [`LARGEST`] is sent without its events.
+//! - A message larger than [`MAX_MESSAGE_BYTES`] is sent without its events.
 //! - Anyone who can publish on the bus can inject events into the API servers' caches, so a NATS server that others can
 //!   reach needs credentials.
 
@@ -26,9 +26,14 @@ mod transport;
 
 pub use args::BusArgs;
 pub use error::Error;
-pub use message::{Head, Hint, LARGEST, subject};
-pub use publisher::{HEAD_EVERY, Publisher};
+pub use message::{Head, Hint, MAX_MESSAGE_BYTES, subject};
+pub use publisher::{HEAD_INTERVAL, Publisher};
 pub use sequence::{Missing, Position, Sequence, Verdict};
 pub use subscriber::Subscriber;
 pub use transport::{Bus, NatsOptions};
 pub use trireme_proto::store::v1::BusMessage;
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {message::LARGEST, publisher::HEAD_EVERY};

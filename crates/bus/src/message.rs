@@ -7,7 +7,7 @@ use trireme_proto::store::v1::BusMessage;
 use trireme_telemetry::{Hop, TraceParent};
 
 /// The largest message that carries its events, in bytes.
-pub const LARGEST: usize = 512 * 1024;
+pub const MAX_MESSAGE_BYTES: usize = 512 * 1024;
 
 /// The subject of a cluster.
 #[must_use]
@@ -89,7 +89,7 @@ const REVISION: &str = "revision";
 
 impl Wire {
     pub(crate) fn new(mut message: BusMessage, kind: Kind, span: Option<TraceParent>) -> Self {
-        if message.encoded_len() > LARGEST {
+        if message.encoded_len() > MAX_MESSAGE_BYTES {
             message.events.clear();
             message.headers_only = true;
         }
@@ -119,30 +119,30 @@ impl Wire {
 }
 
 /// Decodes a message. Returns `None` if it is not a bus message.
-pub(crate) fn read(payload: Bytes, headers: Option<&HeaderMap>) -> Option<Hint> {
+pub(crate) fn decode(payload: Bytes, headers: Option<&HeaderMap>) -> Option<Hint> {
     let header = |name: &str| headers.and_then(|headers| headers.get(name)).map(async_nats::HeaderValue::as_str);
     let kind = header(KIND)?;
     let message = BusMessage::decode(payload).ok()?;
     match kind {
-        HEAD => Some(head(message)),
+        HEAD => Some(head_hint(message)),
         REVISION => {
             let span = header("traceparent").and_then(TraceParent::parse);
-            Some(Hint::Revision { message, span: Hop::Bus.carry(span) })
+            Some(Hint::Revision { message, span: Hop::Bus.propagate(span) })
         }
         _ => None,
     }
 }
 
-/// The same for a message that never left the process.
-pub(crate) fn read_local(wire: &Wire) -> Option<Hint> {
+/// Like [`decode`], for a message from the in-process transport.
+pub(crate) fn decode_local(wire: &Wire) -> Option<Hint> {
     let message = BusMessage::decode(wire.payload.clone()).ok()?;
     Some(match wire.kind {
-        Kind::Head => head(message),
-        Kind::Revision => Hint::Revision { message, span: Hop::Bus.carry(wire.span) },
+        Kind::Head => head_hint(message),
+        Kind::Revision => Hint::Revision { message, span: Hop::Bus.propagate(wire.span) },
     })
 }
 
-fn head(message: BusMessage) -> Hint {
+fn head_hint(message: BusMessage) -> Hint {
     Hint::Head(Head {
         cluster_id: message.cluster_id,
         incarnation: message.incarnation,
@@ -150,6 +150,12 @@ fn head(message: BusMessage) -> Hint {
         revision: message.revision,
     })
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MAX_MESSAGE_BYTES`")]
+pub const LARGEST: usize = MAX_MESSAGE_BYTES;
 
 #[cfg(test)]
 mod tests {
@@ -175,15 +181,15 @@ mod tests {
         let span = TraceParent::new([1; 16], [2; 8], true);
         let wire = Wire::new(message(10), Kind::Revision, span);
         let expected = Hint::Revision { message: message(10), span };
-        assert_eq!(read(wire.payload.clone(), Some(&wire.headers())), Some(expected.clone()));
-        assert_eq!(read_local(&wire), Some(expected));
+        assert_eq!(decode(wire.payload.clone(), Some(&wire.headers())), Some(expected.clone()));
+        assert_eq!(decode_local(&wire), Some(expected));
     }
 
     #[test]
     fn a_large_message_is_sent_without_its_events() {
-        let wire = Wire::new(message(LARGEST), Kind::Revision, None);
+        let wire = Wire::new(message(MAX_MESSAGE_BYTES), Kind::Revision, None);
         assert!(wire.payload.len() < 100);
-        let Some(Hint::Revision { message, .. }) = read_local(&wire) else { panic!("no revision") };
+        let Some(Hint::Revision { message, .. }) = decode_local(&wire) else { panic!("no revision") };
         assert!(message.headers_only && message.events.is_empty());
         assert_eq!((message.previous_revision, message.revision), (8, 9));
     }
@@ -191,7 +197,7 @@ mod tests {
     #[test]
     fn foreign_messages_are_ignored() {
         let wire = Wire::new(message(1), Kind::Revision, None);
-        assert_eq!(read(wire.payload.clone(), None), None);
-        assert_eq!(read(Bytes::from_static(b"\xff\xff"), Some(&wire.headers())), None);
+        assert_eq!(decode(wire.payload.clone(), None), None);
+        assert_eq!(decode(Bytes::from_static(b"\xff\xff"), Some(&wire.headers())), None);
     }
 }

@@ -13,7 +13,7 @@ use crate::message::{Head, Kind, Wire};
 use crate::transport::Bus;
 
 /// How often the head is published.
-pub const HEAD_EVERY: Duration = Duration::from_millis(250);
+pub const HEAD_INTERVAL: Duration = Duration::from_millis(250);
 /// The queue's capacity in revisions; further ones are dropped.
 const QUEUE_CAPACITY: usize = 4096;
 
@@ -31,8 +31,8 @@ pub struct Publisher {
 
 impl Publisher {
     pub(crate) fn start(bus: Bus, heads: impl HeadSource) -> Self {
-        let (queue, waiting) = mpsc::channel(QUEUE_CAPACITY);
-        let task = tokio::spawn(run(bus, heads, waiting));
+        let (queue, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let task = tokio::spawn(run(bus, heads, receiver));
         Self { queue, task }
     }
 
@@ -51,8 +51,8 @@ impl Drop for Publisher {
     }
 }
 
-async fn run(bus: Bus, heads: impl HeadSource, mut waiting: mpsc::Receiver<(BusMessage, Option<TraceParent>)>) {
-    let mut tick = tokio::time::interval(HEAD_EVERY);
+async fn run(bus: Bus, heads: impl HeadSource, mut receiver: mpsc::Receiver<(BusMessage, Option<TraceParent>)>) {
+    let mut tick = tokio::time::interval(HEAD_INTERVAL);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
@@ -61,7 +61,7 @@ async fn run(bus: Bus, heads: impl HeadSource, mut waiting: mpsc::Receiver<(BusM
             _ = tick.tick() => if let Some(head) = heads() {
                 bus.publish_head(head).await;
             },
-            next = waiting.recv() => match next {
+            next = receiver.recv() => match next {
                 Some((message, parent)) => bus.publish(message, parent).await,
                 None => return,
             },
@@ -101,3 +101,9 @@ impl Bus {
         }
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `HEAD_INTERVAL`")]
+pub const HEAD_EVERY: Duration = HEAD_INTERVAL;

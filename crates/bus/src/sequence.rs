@@ -1,8 +1,8 @@
 //! Restores the order of the bus's messages. No I/O and no clock.
 //!
-//! A subscriber starts at the revision of its list. It passes in every message, the revisions that it read from the store
-//! ([`Sequence::advance`]) and the results of read indexes ([`Sequence::expect`]). The verdicts ensure that every revision
-//! is delivered once and in order.
+//! A subscriber starts at the revision of its list. It passes in every message, the revisions that it read from the
+//! store ([`Sequence::advance`]) and the results of read indexes ([`Sequence::expect`]). The verdicts ensure that every
+//! revision is delivered once and in order.
 
 use std::time::Duration;
 
@@ -12,9 +12,9 @@ use trireme_proto::store::v1::BusMessage;
 use crate::Head;
 
 /// How long a subscriber may lag a head or a read index before it reads the rest from the store.
-pub const BEHIND: Duration = Duration::from_millis(100);
+pub const MAX_LAG: Duration = Duration::from_millis(100);
 /// How long heads may be absent before the subscriber falls back to the store's watch.
-pub const SILENCE: Duration = Duration::from_secs(1);
+pub const HEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A message's position in the store's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,9 +43,9 @@ pub enum Verdict {
     /// Read and deliver the revisions `from` to `to` inclusive from the store, [`Sequence::advance`] to `to`, and then
     /// submit the message again.
     Gap {
-        /// The first one missing.
+        /// The first missing revision.
         from: i64,
-        /// The last one missing.
+        /// The last missing revision.
         to: i64,
     },
     /// Drop it: it is from a replaced leader.
@@ -61,9 +61,9 @@ pub enum Verdict {
 pub enum Missing {
     /// The subscriber has lagged for too long; handle as [`Verdict::Gap`].
     Gap {
-        /// The first one missing.
+        /// The first missing revision.
         from: i64,
-        /// The last one missing.
+        /// The last missing revision.
         to: i64,
     },
     /// No head has arrived for too long; follow the store's watch while [`Sequence::silent`] is true.
@@ -158,11 +158,11 @@ impl Sequence {
         }
     }
 
-    /// Returns what is due at `now`. A gap is reported again if it persists for another [`BEHIND`]; a silence is
+    /// Returns what is due at `now`. A gap is reported again if it persists for another [`MAX_LAG`]; a silence is
     /// reported once.
     pub fn due(&mut self, now: Instant) -> Option<Missing> {
         if let Some((_, since)) = self.behind
-            && now.duration_since(since) >= BEHIND
+            && now.duration_since(since) >= MAX_LAG
         {
             let to = self.target.0;
             self.behind = Some((to, now));
@@ -179,15 +179,15 @@ impl Sequence {
     /// anything.
     #[must_use]
     pub fn deadline(&self) -> Option<Instant> {
-        let behind = self.behind.map(|(_, since)| since + BEHIND);
-        let silence = (!self.silence_reported).then(|| self.last_head + SILENCE);
+        let behind = self.behind.map(|(_, since)| since + MAX_LAG);
+        let silence = (!self.silence_reported).then(|| self.last_head + HEAD_TIMEOUT);
         behind.into_iter().chain(silence).min()
     }
 
-    /// Whether no head has arrived for [`SILENCE`].
+    /// Whether no head has arrived for [`HEAD_TIMEOUT`].
     #[must_use]
     pub fn silent(&self, now: Instant) -> bool {
-        now.duration_since(self.last_head) >= SILENCE
+        now.duration_since(self.last_head) >= HEAD_TIMEOUT
     }
 
     fn check_source(&mut self, cluster_id: u64, incarnation: &str, term: u64) -> Option<Verdict> {
@@ -227,6 +227,16 @@ impl<'a> From<&'a BusMessage> for Position<'a> {
     }
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MAX_LAG`")]
+pub const BEHIND: Duration = MAX_LAG;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `HEAD_TIMEOUT`")]
+pub const SILENCE: Duration = HEAD_TIMEOUT;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -240,14 +250,14 @@ mod tests {
         Head { cluster_id: 1, incarnation: "a".to_owned(), term, revision }
     }
 
-    fn joined(revision: i64) -> (Sequence, Instant) {
+    fn sequence_at(revision: i64) -> (Sequence, Instant) {
         let now = Instant::now();
         (Sequence::new(1, "a", revision, now), now)
     }
 
     #[test]
-    fn the_next_one_is_delivered_and_an_old_one_dropped() {
-        let (mut seq, now) = joined(10);
+    fn delivers_next_revision_and_drops_old_ones() {
+        let (mut seq, now) = sequence_at(10);
         assert_eq!(seq.message(&at(1, 8, 9), now), Verdict::Known);
         assert_eq!(seq.message(&at(1, 10, 11), now), Verdict::Deliver);
         assert_eq!(seq.message(&at(1, 10, 11), now), Verdict::Known);
@@ -257,8 +267,8 @@ mod tests {
     }
 
     #[test]
-    fn a_jump_is_read_from_the_store() {
-        let (mut seq, now) = joined(10);
+    fn a_gap_is_read_from_the_store() {
+        let (mut seq, now) = sequence_at(10);
         assert_eq!(seq.message(&at(1, 12, 13), now), Verdict::Gap { from: 11, to: 12 });
         seq.advance(12);
         assert_eq!(seq.message(&at(1, 12, 13), now), Verdict::Deliver);
@@ -268,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_message_without_events_is_a_gap() {
-        let (mut seq, now) = joined(10);
+        let (mut seq, now) = sequence_at(10);
         let large = Position { headers_only: true, ..at(1, 10, 11) };
         assert_eq!(seq.message(&large, now), Verdict::Gap { from: 11, to: 11 });
         seq.advance(11);
@@ -277,7 +287,7 @@ mod tests {
 
     #[test]
     fn lower_terms_other_incarnations_and_other_clusters_are_dropped() {
-        let (mut seq, now) = joined(10);
+        let (mut seq, now) = sequence_at(10);
         assert_eq!(seq.head(&head(3, 10), now), Verdict::Known);
         assert_eq!(seq.message(&at(2, 10, 11), now), Verdict::StaleTerm);
         assert_eq!(seq.head(&head(2, 99), now), Verdict::StaleTerm);
@@ -285,48 +295,48 @@ mod tests {
         assert_eq!(seq.message(&Position { cluster_id: 2, ..at(9, 10, 11) }, now), Verdict::OtherCluster);
         // None of them moved the term or the target.
         assert_eq!(seq.message(&at(3, 10, 11), now), Verdict::Deliver);
-        assert_eq!(seq.due(now + BEHIND), None);
+        assert_eq!(seq.due(now + MAX_LAG), None);
     }
 
     #[test]
-    fn being_behind_a_head_becomes_due() {
-        let (mut seq, now) = joined(10);
+    fn lagging_behind_a_head_becomes_a_gap() {
+        let (mut seq, now) = sequence_at(10);
         seq.head(&head(1, 12), now);
-        assert_eq!(seq.due(now + BEHIND / 2), None);
-        assert_eq!(seq.deadline(), Some(now + BEHIND));
+        assert_eq!(seq.due(now + MAX_LAG / 2), None);
+        assert_eq!(seq.deadline(), Some(now + MAX_LAG));
         // A newer head does not postpone it.
-        seq.head(&head(1, 14), now + BEHIND / 2);
-        assert_eq!(seq.due(now + BEHIND), Some(Missing::Gap { from: 11, to: 14 }));
-        assert_eq!(seq.due(now + BEHIND), None);
+        seq.head(&head(1, 14), now + MAX_LAG / 2);
+        assert_eq!(seq.due(now + MAX_LAG), Some(Missing::Gap { from: 11, to: 14 }));
+        assert_eq!(seq.due(now + MAX_LAG), None);
         seq.advance(14);
-        assert_eq!(seq.due(now + 3 * BEHIND), None);
+        assert_eq!(seq.due(now + 3 * MAX_LAG), None);
     }
 
     #[test]
     fn catching_up_in_time_is_no_gap() {
-        let (mut seq, now) = joined(10);
+        let (mut seq, now) = sequence_at(10);
         seq.head(&head(1, 11), now);
-        seq.head(&head(1, 12), now + BEHIND / 2);
-        assert_eq!(seq.message(&at(1, 10, 11), now + BEHIND / 2), Verdict::Deliver);
+        seq.head(&head(1, 12), now + MAX_LAG / 2);
+        assert_eq!(seq.message(&at(1, 10, 11), now + MAX_LAG / 2), Verdict::Deliver);
         // The timer for 12 started only with its own head.
-        assert_eq!(seq.due(now + BEHIND), None);
-        assert_eq!(seq.deadline(), Some(now + BEHIND / 2 + BEHIND));
-        assert_eq!(seq.message(&at(1, 11, 12), now + BEHIND), Verdict::Deliver);
-        assert_eq!(seq.deadline(), Some(now + BEHIND / 2 + SILENCE));
+        assert_eq!(seq.due(now + MAX_LAG), None);
+        assert_eq!(seq.deadline(), Some(now + MAX_LAG / 2 + MAX_LAG));
+        assert_eq!(seq.message(&at(1, 11, 12), now + MAX_LAG), Verdict::Deliver);
+        assert_eq!(seq.deadline(), Some(now + MAX_LAG / 2 + HEAD_TIMEOUT));
     }
 
     #[test]
     fn a_read_index_counts_like_a_head_but_does_not_end_silence() {
-        let (mut seq, now) = joined(10);
+        let (mut seq, now) = sequence_at(10);
         seq.expect(11, now);
-        assert_eq!(seq.due(now + BEHIND), Some(Missing::Gap { from: 11, to: 11 }));
+        assert_eq!(seq.due(now + MAX_LAG), Some(Missing::Gap { from: 11, to: 11 }));
         seq.advance(11);
-        assert_eq!(seq.due(now + SILENCE), Some(Missing::Silent));
-        assert_eq!(seq.due(now + 2 * SILENCE), None);
+        assert_eq!(seq.due(now + HEAD_TIMEOUT), Some(Missing::Silent));
+        assert_eq!(seq.due(now + 2 * HEAD_TIMEOUT), None);
         assert_eq!(seq.deadline(), None);
-        seq.head(&head(1, 11), now + 3 * SILENCE);
-        assert!(!seq.silent(now + 3 * SILENCE));
-        assert_eq!(seq.due(now + 4 * SILENCE), Some(Missing::Silent));
+        seq.head(&head(1, 11), now + 3 * HEAD_TIMEOUT);
+        assert!(!seq.silent(now + 3 * HEAD_TIMEOUT));
+        assert_eq!(seq.due(now + 4 * HEAD_TIMEOUT), Some(Missing::Silent));
     }
 
     /// What the network does with one message.
@@ -358,10 +368,10 @@ mod tests {
             let mut history = Vec::new();
             let (mut revision, mut term) = (10, 1);
             let mut arrivals: Vec<(usize, Position<'static>)> = Vec::new();
-            for (index, (jump, delivery, headers_only, later_term)) in steps.iter().enumerate() {
+            for (index, (jump, delivery, headers_only, term_increment)) in steps.iter().enumerate() {
                 let previous = revision;
                 revision += jump;
-                term += later_term;
+                term += term_increment;
                 history.push(revision);
                 let position = Position { headers_only: *headers_only, ..at(term, previous, revision) };
                 match delivery {
@@ -373,7 +383,7 @@ mod tests {
             }
             arrivals.sort_by_key(|(when, _)| *when);
 
-            let (mut seq, now) = joined(10);
+            let (mut seq, now) = sequence_at(10);
             let mut delivered = Vec::new();
             let read = |seq: &mut Sequence, delivered: &mut Vec<i64>, from: i64, to: i64| {
                 delivered.extend(history.iter().copied().filter(|r| (from..=to).contains(r)));
@@ -390,7 +400,7 @@ mod tests {
                 }
             }
             seq.head(&head(term, revision), now);
-            if let Some(Missing::Gap { from, to }) = seq.due(now + BEHIND) {
+            if let Some(Missing::Gap { from, to }) = seq.due(now + MAX_LAG) {
                 read(&mut seq, &mut delivered, from, to);
             }
             prop_assert_eq!(delivered, history);

@@ -7,7 +7,7 @@ use tokio::sync::broadcast;
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::Hint;
-use crate::message::{Wire, read, read_local};
+use crate::message::{Wire, decode, decode_local};
 
 /// Receives the messages published for a cluster.
 #[derive(Debug)]
@@ -47,14 +47,14 @@ impl Subscriber {
                             Err(RecvError::Closed) => return pending().await,
                         },
                     };
-                    if let Some(hint) = read(message.payload, message.headers.as_ref()) {
+                    if let Some(hint) = decode(message.payload, message.headers.as_ref()) {
                         return hint;
                     }
                     metrics::counter!("trireme_bus_unreadable_total").increment(1);
                 }
                 Source::Local { cluster_id, messages } => match messages.recv().await {
-                    Ok((of, wire)) if of == *cluster_id => {
-                        if let Some(hint) = read_local(&wire) {
+                    Ok((id, wire)) if id == *cluster_id => {
+                        if let Some(hint) = decode_local(&wire) {
                             return hint;
                         }
                     }

@@ -61,7 +61,7 @@ impl Bus {
     /// # Errors
     /// The address or the credentials are malformed.
     pub async fn nats(options: &NatsOptions) -> Result<Self, Error> {
-        let bad = |reason: String| Error::Nats { address: address::redacted(&options.address), reason };
+        let invalid = |reason: String| Error::Nats { address: address::redacted(&options.address), reason };
         let (interruptions, _) = broadcast::channel(8);
         let events = interruptions.clone();
         let warned = AtomicBool::new(false);
@@ -87,12 +87,14 @@ impl Bus {
             connect = connect.add_client_certificate(cert.clone(), key.clone());
         }
         if let Some(file) = &options.credentials_file {
-            connect =
-                connect.credentials_file(file).await.map_err(|error| bad(format!("{}: {error}", file.display())))?;
+            connect = connect
+                .credentials_file(file)
+                .await
+                .map_err(|error| invalid(format!("{}: {error}", file.display())))?;
         }
-        let addresses = address::parse(&options.address).map_err(|error| bad(error.to_string()))?;
+        let addresses = address::parse(&options.address).map_err(|error| invalid(error.to_string()))?;
         let connect = address::authenticate(connect, &addresses);
-        let client = connect.connect(addresses).await.map_err(|error| bad(error.to_string()))?;
+        let client = connect.connect(addresses).await.map_err(|error| invalid(error.to_string()))?;
         Ok(Self { transport: Transport::Nats { client, interruptions } })
     }
 
@@ -130,7 +132,7 @@ impl Bus {
         }
     }
 
-    /// Starts a publisher. `heads` is called every [`crate::HEAD_EVERY`], and returns a head while this member leads
+    /// Starts a publisher. `heads` is called every [`crate::HEAD_INTERVAL`], and returns a head while this member leads
     /// and a quorum confirmed it within the election timeout.
     #[must_use]
     pub fn publisher(&self, heads: impl HeadSource) -> Publisher {

@@ -52,7 +52,7 @@ pub(crate) enum Kind {
     Select {
         operand: Box<Expr>,
         field: Arc<str>,
-        how: Access,
+        access: Access,
     },
     Call(Call),
     List(Vec<Item>),
@@ -60,7 +60,7 @@ pub(crate) enum Kind {
     Struct {
         name: Arc<str>,
         fields: Vec<Field>,
-        of: Option<Arc<ObjectType>>,
+        object_type: Option<Arc<ObjectType>>,
     },
     Fold(Box<Fold>),
 }
@@ -112,7 +112,7 @@ pub(crate) struct Field {
 #[derive(Debug, Clone)]
 pub(crate) struct Fold {
     pub(crate) range: Expr,
-    /// Names the element; with `second` the index or key.
+    /// The name of the element or, if `second` is set, of the index or key.
     pub(crate) variable: Arc<str>,
     /// Names the element or value in two-variable macros.
     pub(crate) second: Option<Arc<str>>,
@@ -127,7 +127,7 @@ impl Expr {
     pub(crate) fn new(at: u32, kind: Kind) -> Self {
         let mut expr = Self { at, kind, ty: Type::Dyn, height: 1, count: 1 };
         let (mut height, mut count) = (0, 1_u32);
-        expr.children(&mut |child| {
+        expr.for_each_child(&mut |child| {
             height = child.height.max(height);
             count = count.saturating_add(child.count);
         });
@@ -153,7 +153,7 @@ impl Expr {
     }
 
     /// Calls `visit` on each child.
-    pub(crate) fn children<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
+    pub(crate) fn for_each_child<'a>(&'a self, visit: &mut dyn FnMut(&'a Self)) {
         match &self.kind {
             Kind::Literal(_) | Kind::Ident(_) => {}
             Kind::Select { operand, .. } => visit(operand),

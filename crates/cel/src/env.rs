@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock};
 
-use crate::check::{check, patterns};
+use crate::check::{check, check_patterns};
 use crate::error::Error;
 use crate::expression::Expression;
 use crate::function::Function;
@@ -20,7 +20,7 @@ pub struct Env {
     functions: &'static HashMap<&'static str, Arc<Function>>,
     variables: BTreeMap<Arc<str>, Type>,
     objects: Option<FindObject>,
-    binds: bool,
+    bind_enabled: bool,
 }
 
 /// All functions by name.
@@ -28,7 +28,7 @@ static FUNCTIONS: LazyLock<HashMap<&'static str, Arc<Function>>> = LazyLock::new
     let mut functions: HashMap<&'static str, Function> = HashMap::new();
     for function in library::functions() {
         match functions.get_mut(function.name) {
-            Some(known) => known.overloads.extend(function.overloads),
+            Some(existing) => existing.overloads.extend(function.overloads),
             None => drop(functions.insert(function.name, function)),
         }
     }
@@ -39,7 +39,7 @@ impl Env {
     /// An environment with Kubernetes' functions and no variables.
     #[must_use]
     pub fn kubernetes() -> Self {
-        Self { functions: &FUNCTIONS, variables: BTreeMap::new(), objects: None, binds: false }
+        Self { functions: &FUNCTIONS, variables: BTreeMap::new(), objects: None, bind_enabled: false }
     }
 
     /// Adds a variable. Its name may have dots.
@@ -66,15 +66,15 @@ impl Env {
     /// Enables `cel.bind(name, value, expression)`.
     #[must_use]
     pub fn bindings(mut self) -> Self {
-        self.binds = true;
+        self.bind_enabled = true;
         self
     }
 
     /// Parses and type-checks an expression.
     pub fn compile(&self, source: &str) -> Result<Expression, Error> {
-        let mut tree = parse(source, self.binds).map_err(Error::Compile)?;
+        let mut tree = parse(source, self.bind_enabled).map_err(Error::Compile)?;
         check(self, source, &mut tree).map_err(Error::Compile)?;
-        patterns(&tree)?;
+        check_patterns(&tree)?;
         Ok(Expression::new(source, tree))
     }
 
@@ -87,7 +87,7 @@ impl Env {
     }
 
     pub(crate) fn function(&self, name: &str) -> Option<Arc<Function>> {
-        let exists = self.objects.is_some() || !name.starts_with("jsonpatch.");
-        self.functions.get(name).filter(|_| exists).cloned()
+        let is_enabled = self.objects.is_some() || !name.starts_with("jsonpatch.");
+        self.functions.get(name).filter(|_| is_enabled).cloned()
     }
 }

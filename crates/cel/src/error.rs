@@ -32,13 +32,13 @@ impl Error {
 
     /// Kubernetes' message for a rejected expression.
     #[must_use]
-    pub fn refusal(&self) -> String {
+    pub fn rejection_message(&self) -> String {
         let step = if matches!(self, Self::Program(_)) { "program instantiation" } else { "compilation" };
         format!("{step} failed: {self}")
     }
 
     /// Whether it aborts the whole evaluation, rather than one subexpression.
-    pub(crate) fn is_final(&self) -> bool {
+    pub(crate) fn is_fatal(&self) -> bool {
         matches!(self, Self::Cost | Self::Interrupted)
     }
 
@@ -52,5 +52,15 @@ impl Error {
     #[must_use]
     pub fn conversion(from: &str, to: &str) -> Self {
         Self::evaluate(format!("type conversion error from '{from}' to '{to}'"))
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Error {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `rejection_message`")]
+    pub fn refusal(&self) -> String {
+        self.rejection_message()
     }
 }

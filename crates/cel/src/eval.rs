@@ -5,60 +5,60 @@
 
 use std::collections::BTreeMap;
 
-use trireme_machinery::codec::KEPT_DEPTH;
+use trireme_machinery::codec::MAX_RETAINED_DEPTH;
 
 use crate::ast::Access;
 use crate::error::Error;
 use crate::function::{Function, Overload};
 use crate::meter::{MAX_REQUEST_SIZE, Meter};
-use crate::program::{FoldNode, Node, Variables, container};
+use crate::program::{FoldNode, Node, Variables, map_or_object};
 use crate::types::{OPTIONAL, Type};
 use crate::value::{Key, ListKind, Value};
 
 /// The costs of creating a list, a map and an object.
-const LIST: u64 = 10;
-const MAP: u64 = 30;
-const OBJECT: u64 = 40;
+const LIST_COST: u64 = 10;
+const MAP_COST: u64 = 30;
+const OBJECT_COST: u64 = 40;
 /// The maximum [weight](Value) that an evaluation may hold at once. Cost does not bound it: `flatten` and `+` create
 /// millions of elements almost for free.
-const MAX_HELD: u64 = 2 * MAX_REQUEST_SIZE;
+const MAX_LIVE_WEIGHT: u64 = 2 * MAX_REQUEST_SIZE;
 
 /// A comprehension variable or a bound value.
 enum Local<'a> {
-    Known(Result<Value, Error>),
+    Ready(Result<Value, Error>),
     /// Not evaluated yet.
-    Waits(&'a Node),
+    Lazy(&'a Node),
     /// Evaluated, with the weight that was allocated for it.
     Computed(Result<Value, Error>, u64),
 }
 
 /// One evaluation.
-pub(crate) struct Run<'a> {
+pub(crate) struct Evaluator<'a> {
     variables: &'a dyn Variables,
     meter: &'a mut Meter,
     /// The variables in scope, innermost last.
     locals: Vec<Local<'a>>,
     /// The weight of the allocated values that the enclosing steps still hold.
-    held: u64,
+    live_weight: u64,
     /// The same for the values in [`Local::Computed`].
-    named: u64,
+    bound_weight: u64,
 }
 
-impl<'a> Run<'a> {
+impl<'a> Evaluator<'a> {
     pub(crate) fn new(variables: &'a dyn Variables, meter: &'a mut Meter) -> Self {
-        Self { variables, meter, locals: Vec::new(), held: 0, named: 0 }
+        Self { variables, meter, locals: Vec::new(), live_weight: 0, bound_weight: 0 }
     }
 
-    pub(crate) fn value(&mut self, node: &'a Node) -> Result<Value, Error> {
-        let before = self.held;
+    pub(crate) fn eval(&mut self, node: &'a Node) -> Result<Value, Error> {
+        let before = self.live_weight;
         let value = self.compute(node);
         self.release(before, &value);
-        if self.held + self.named > MAX_HELD { Err(Error::Cost) } else { value }
+        if self.live_weight + self.bound_weight > MAX_LIVE_WEIGHT { Err(Error::Cost) } else { value }
     }
 
     /// Releases the weight allocated since `before`, except what `result` can still hold.
     fn release(&mut self, before: u64, result: &Result<Value, Error>) {
-        self.held = self.held.min(before.saturating_add(result.as_ref().map_or(0, Value::weight)));
+        self.live_weight = self.live_weight.min(before.saturating_add(result.as_ref().map_or(0, Value::weight)));
     }
 
     fn compute(&mut self, node: &'a Node) -> Result<Value, Error> {
@@ -68,141 +68,142 @@ impl<'a> Run<'a> {
                 self.meter.charge(*cost)?;
                 self.variables.get(name).ok_or_else(|| Error::evaluate(format!("no such attribute(s): {name}")))
             }
-            Node::Local { place, cost } => {
+            Node::Local { slot, cost } => {
                 self.meter.charge(*cost)?;
-                self.local(*place)
+                self.read_local(*slot)
             }
-            Node::Select { operand, field, how, cost } => {
-                let operand = self.operand(operand, *cost)?;
+            Node::Select { operand, field, access: how, cost } => {
+                let operand = self.eval_operand(operand, *cost)?;
                 if *how == Access::Has {
                     self.meter.charge(*cost)?;
                     let found = self.find(&operand, field, true)?;
                     return Ok(Value::Bool(!matches!(found, None | Some(Value::Optional(None)))));
                 }
-                self.step(&operand, field, *how == Access::Optional, *cost)
+                self.select(&operand, field, *how == Access::Optional, *cost)
             }
             Node::Index { operand, index, optional, cost } => {
-                let operand = self.operand(operand, *cost)?;
-                let index = self.value(index);
-                let index = index.or_else(|error| self.paid(cost - u64::from(*optional), Err(error)))?;
-                self.step(&operand, &index, *optional, *cost)
+                let operand = self.eval_operand(operand, *cost)?;
+                let index = self.eval(index);
+                let index = index.or_else(|error| self.charge_unless_fatal(cost - u64::from(*optional), Err(error)))?;
+                self.select(&operand, &index, *optional, *cost)
             }
-            Node::Among { item, list, index } => {
-                let item = self.value(item)?;
+            Node::InConstants { item, list, index } => {
+                let item = self.eval(item)?;
                 Ok(Value::Bool(index.find(&ListKind::Set, list.as_slice(), &item).is_some()))
             }
             Node::All(terms) => self.logical(terms, false),
             Node::Any(terms) => self.logical(terms, true),
             Node::If(parts) => {
-                let [condition, yes, no] = &**parts;
-                if self.value(condition)?.as_bool()? { self.value(yes) } else { self.value(no) }
+                let [condition, if_true, if_false] = &**parts;
+                if self.eval(condition)?.as_bool()? { self.eval(if_true) } else { self.eval(if_false) }
             }
-            Node::Equals { operands, same } => {
+            Node::Equals { operands, is_eq: same } => {
                 let [a, b] = &**operands;
-                let (a, b) = (settled(self.value(a))?, settled(self.value(b))?);
+                let (a, b) = (propagate_fatal(self.eval(a))?, propagate_fatal(self.eval(b))?);
                 let size = |side: &Result<Value, Error>| side.as_ref().map_or(1, Value::size);
-                let is_named = *same && matches!(a, Ok(Value::Opaque(_)));
-                self.meter.charge(if is_named { 1 } else { size(&a).min(size(&b)).div_ceil(10) })?;
+                let is_opaque_eq = *same && matches!(a, Ok(Value::Opaque(_)));
+                self.meter.charge(if is_opaque_eq { 1 } else { size(&a).min(size(&b)).div_ceil(10) })?;
                 Ok(Value::Bool(a?.equals(&b?) == *same))
             }
-            Node::GoesOn(term) => {
+            Node::NotStrictlyFalse(term) => {
                 self.meter.charge(1)?;
-                match self.value(term) {
-                    Err(error) if error.is_final() => Err(error),
+                match self.eval(term) {
+                    Err(error) if error.is_fatal() => Err(error),
                     Ok(Value::Bool(value)) => Ok(Value::Bool(value)),
                     _ => Ok(Value::Bool(true)),
                 }
             }
-            Node::Otherwise { operands, plain } => {
+            Node::OptionalOr { operands, unwraps: plain } => {
                 let [first, second] = &**operands;
-                match self.value(first)? {
-                    Value::Optional(None) => self.value(second),
+                match self.eval(first)? {
+                    Value::Optional(None) => self.eval(second),
                     Value::Optional(Some(value)) if *plain => Ok(value.as_ref().clone()),
                     value @ Value::Optional(_) => Ok(value),
                     _ => Err(Error::no_such_overload()),
                 }
             }
-            Node::Call { function, fitting, args, has_pattern } => self.call(function, fitting, args, *has_pattern),
+            Node::Call { function, matching, args, has_pattern } => self.call(function, matching, args, *has_pattern),
             Node::List(items) => {
-                let items = self.items(items);
-                let items = self.paid(LIST, items)?;
-                self.made(Value::list(items))
+                let items = self.eval_items(items);
+                let items = self.charge_unless_fatal(LIST_COST, items)?;
+                self.track_allocation(Value::list(items))
             }
             Node::Map { entries, object } => {
-                let entries = self.entries(entries);
-                let entries = self.paid(if object.is_some() { OBJECT } else { MAP }, entries)?;
-                self.made(container(object.as_ref(), entries))
+                let entries = self.eval_entries(entries);
+                let entries =
+                    self.charge_unless_fatal(if object.is_some() { OBJECT_COST } else { MAP_COST }, entries)?;
+                self.track_allocation(map_or_object(object.as_ref(), entries))
             }
             Node::Push { list, item } => {
-                let made = if matches!(**item, Node::Constant(_)) { 0 } else { LIST };
-                let item = self.value(item);
-                let item = self.paid(2 + made, item)?;
-                self.held += item.weight();
-                match self.take(*list)? {
-                    Value::List(list) => self.grown(Value::List(list.plus(&std::iter::once(item).collect()))),
+                let list_cost = if matches!(**item, Node::Constant(_)) { 0 } else { LIST_COST };
+                let item = self.eval(item);
+                let item = self.charge_unless_fatal(2 + list_cost, item)?;
+                self.live_weight += item.weight();
+                match self.take_accumulator(*list)? {
+                    Value::List(list) => self.check_limits(Value::List(list.plus(&std::iter::once(item).collect()))),
                     _ => Err(Error::no_such_overload()),
                 }
             }
             Node::Insert { map, entries } => {
-                let entries = entries.iter().map(|entry| self.value(entry)).collect::<Result<Vec<_>, _>>();
-                let entries = self.paid(2, entries)?;
-                self.held += entries.iter().map(Value::weight).sum::<u64>();
-                let map = match (self.take(*map)?, entries.as_slice()) {
+                let entries = entries.iter().map(|entry| self.eval(entry)).collect::<Result<Vec<_>, _>>();
+                let entries = self.charge_unless_fatal(2, entries)?;
+                self.live_weight += entries.iter().map(Value::weight).sum::<u64>();
+                let map = match (self.take_accumulator(*map)?, entries.as_slice()) {
                     (Value::Map(map), [key, value]) => map.insert(Key::new(key)?, value.clone())?,
-                    (Value::Map(mut map), [Value::Map(more)]) => {
-                        for (key, value) in more.iter() {
+                    (Value::Map(mut map), [Value::Map(other)]) => {
+                        for (key, value) in other.iter() {
                             map = map.insert(key.clone(), value.clone())?;
                         }
                         map
                     }
                     _ => return Err(Error::no_such_overload()),
                 };
-                self.grown(Value::Map(map))
+                self.check_limits(Value::Map(map))
             }
             Node::Fold(fold) => self.fold(fold),
-            Node::Named { parts, waits } => {
+            Node::Bind { parts, is_lazy: waits } => {
                 let [value, result] = &**parts;
-                let value = if *waits { Local::Waits(value) } else { Local::Known(settled(self.value(value))?) };
-                let place = self.locals.len();
+                let value = if *waits { Local::Lazy(value) } else { Local::Ready(propagate_fatal(self.eval(value))?) };
+                let slot = self.locals.len();
                 self.locals.push(value);
-                let result = self.value(result);
-                if let Some(Local::Computed(_, made)) = self.locals.get(place) {
-                    (self.named, self.held) = (self.named - made, self.held + made);
+                let result = self.eval(result);
+                if let Some(Local::Computed(_, weight)) = self.locals.get(slot) {
+                    (self.bound_weight, self.live_weight) = (self.bound_weight - weight, self.live_weight + weight);
                 }
-                self.locals.truncate(place);
+                self.locals.truncate(slot);
                 result
             }
         }
     }
 
-    /// Charges a step's cost whether or not `part` failed, since upstream counts errors like values.
-    fn paid<T>(&mut self, cost: u64, part: Result<T, Error>) -> Result<T, Error> {
-        if !matches!(&part, Err(error) if error.is_final()) {
+    /// Charges a step's cost whether or not `result` is an error, since upstream counts errors like values.
+    fn charge_unless_fatal<T>(&mut self, cost: u64, result: Result<T, Error>) -> Result<T, Error> {
+        if !matches!(&result, Err(error) if error.is_fatal()) {
             self.meter.charge(cost)?;
         }
-        part
+        result
     }
 
     /// Evaluates the operand of a lookup step that costs `cost`. The start of the lookup is charged in any case.
-    fn operand(&mut self, node: &'a Node, cost: u64) -> Result<Value, Error> {
-        self.value(node).or_else(|error| self.paid(cost.saturating_sub(1), Err(error)))
+    fn eval_operand(&mut self, node: &'a Node, cost: u64) -> Result<Value, Error> {
+        self.eval(node).or_else(|error| self.charge_unless_fatal(cost.saturating_sub(1), Err(error)))
     }
 
-    fn items(&mut self, items: &'a [(Node, bool)]) -> Result<Vec<Value>, Error> {
-        let mut list = Vec::with_capacity(items.len());
-        for (item, optional) in items {
-            let value = self.value(item)?;
-            list.extend(present(value, *optional, "list element")?);
+    fn eval_items(&mut self, eval_items: &'a [(Node, bool)]) -> Result<Vec<Value>, Error> {
+        let mut list = Vec::with_capacity(eval_items.len());
+        for (item, optional) in eval_items {
+            let value = self.eval(item)?;
+            list.extend(entry_value(value, *optional, "list element")?);
         }
         Ok(list)
     }
 
-    fn entries(&mut self, entries: &'a [(Node, Node, bool)]) -> Result<BTreeMap<Key, Value>, Error> {
+    fn eval_entries(&mut self, eval_entries: &'a [(Node, Node, bool)]) -> Result<BTreeMap<Key, Value>, Error> {
         let mut map = BTreeMap::new();
-        for (key, value, optional) in entries {
-            let key = Key::new(&self.value(key)?)?;
-            let value = self.value(value)?;
-            if let Some(value) = present(value, *optional, "entry")? {
+        for (key, value, optional) in eval_entries {
+            let key = Key::new(&self.eval(key)?)?;
+            let value = self.eval(value)?;
+            if let Some(value) = entry_value(value, *optional, "entry")? {
                 map.insert(key, value);
             }
         }
@@ -210,28 +211,28 @@ impl<'a> Run<'a> {
     }
 
     /// Reads a local. A lazy value is evaluated now, in the scope in which it was bound.
-    fn local(&mut self, place: usize) -> Result<Value, Error> {
-        let node = match self.locals.get(place) {
-            Some(Local::Known(value) | Local::Computed(value, _)) => return value.clone(),
-            Some(Local::Waits(node)) => *node,
+    fn read_local(&mut self, slot: usize) -> Result<Value, Error> {
+        let node = match self.locals.get(slot) {
+            Some(Local::Ready(value) | Local::Computed(value, _)) => return value.clone(),
+            Some(Local::Lazy(node)) => *node,
             None => return Err(Error::no_such_overload()),
         };
-        let (inside, before) = (self.locals.split_off(place), self.held);
-        let value = settled(self.value(node))?;
-        self.locals.truncate(place);
-        self.locals.extend(inside);
-        if let Some(local) = self.locals.get_mut(place) {
-            let made = self.held - before;
-            (self.named, self.held) = (self.named + made, before);
-            *local = Local::Computed(value.clone(), made);
+        let (inner_scopes, before) = (self.locals.split_off(slot), self.live_weight);
+        let value = propagate_fatal(self.eval(node))?;
+        self.locals.truncate(slot);
+        self.locals.extend(inner_scopes);
+        if let Some(local) = self.locals.get_mut(slot) {
+            let weight = self.live_weight - before;
+            (self.bound_weight, self.live_weight) = (self.bound_weight + weight, before);
+            *local = Local::Computed(value.clone(), weight);
         }
         value
     }
 
     /// Takes a loop's accumulator, so that it can be modified in place. The loop puts the result back.
-    fn take(&mut self, place: usize) -> Result<Value, Error> {
-        match self.locals.get_mut(place) {
-            Some(Local::Known(value)) => std::mem::replace(value, Ok(Value::Null)),
+    fn take_accumulator(&mut self, slot: usize) -> Result<Value, Error> {
+        match self.locals.get_mut(slot) {
+            Some(Local::Ready(value)) => std::mem::replace(value, Ok(Value::Null)),
             _ => Err(Error::no_such_overload()),
         }
     }
@@ -239,36 +240,36 @@ impl<'a> Run<'a> {
     /// Evaluates terms joined by `||` (`decisive` is true) or `&&`. A decisive term determines the result even if
     /// others fail.
     fn logical(&mut self, terms: &'a [Node], decisive: bool) -> Result<Value, Error> {
-        let mut failed = None;
+        let mut first_error = None;
         for term in terms {
-            match self.value(term) {
+            match self.eval(term) {
                 Ok(Value::Bool(value)) if value == decisive => return Ok(Value::Bool(decisive)),
                 Ok(Value::Bool(_)) => {}
-                Err(error) if error.is_final() => return Err(error),
-                Ok(_) => failed = failed.or(Some(Error::no_such_overload())),
-                Err(error) => failed = failed.or(Some(error)),
+                Err(error) if error.is_fatal() => return Err(error),
+                Ok(_) => first_error = first_error.or(Some(Error::no_such_overload())),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        failed.map_or(Ok(Value::Bool(!decisive)), Err)
+        first_error.map_or(Ok(Value::Bool(!decisive)), Err)
     }
 
     /// One lookup step, which is charged unless it ends at an empty optional.
-    fn step(&mut self, operand: &Value, key: &Value, optional: bool, cost: u64) -> Result<Value, Error> {
+    fn select(&mut self, operand: &Value, key: &Value, optional: bool, cost: u64) -> Result<Value, Error> {
         if !optional && !matches!(operand, Value::Optional(_)) {
             self.meter.charge(cost)?;
-            return self.found(operand, key, false);
+            return self.lookup(operand, key, false);
         }
-        let found = self.found(operand, key, true)?;
+        let found = self.lookup(operand, key, true)?;
         let is_missing = matches!(found, Value::Optional(None));
         self.meter.charge(if is_missing { cost - 1 } else { cost })?;
         Ok(found)
     }
 
     /// Looks up a field, key or index of `operand`. Selecting from an optional gives an optional.
-    fn found(&mut self, operand: &Value, key: &Value, optional: bool) -> Result<Value, Error> {
+    fn lookup(&mut self, operand: &Value, key: &Value, optional: bool) -> Result<Value, Error> {
         match operand {
             Value::Optional(None) => return Ok(Value::Optional(None)),
-            Value::Optional(Some(inside)) => return self.found(inside, key, true),
+            Value::Optional(Some(inner)) => return self.lookup(inner, key, true),
             _ => {}
         }
         match self.find(operand, key, optional)? {
@@ -280,9 +281,8 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// Looks up a key; `None` if it is absent. If the key is only `tested`, a value that cannot have keys also gives
-    /// `None`.
-    fn find(&mut self, operand: &Value, key: &Value, tested: bool) -> Result<Option<Value>, Error> {
+    /// Looks up a key; `None` if it is absent. In a `presence_test`, a value that cannot have keys also gives `None`.
+    fn find(&mut self, operand: &Value, key: &Value, presence_test: bool) -> Result<Option<Value>, Error> {
         match (operand, key) {
             (Value::Map(map), key) => Ok(map.get(&Key::new(key)?).cloned()),
             (Value::Fields(fields), Value::String(name)) => fields.get(name, self.meter).transpose(),
@@ -299,8 +299,8 @@ impl<'a> Run<'a> {
                 };
                 Ok(usize::try_from(index).ok().and_then(|index| list.get(index)).cloned())
             }
-            (Value::Optional(Some(inside)), key) => self.find(inside, key, tested),
-            _ if tested => Ok(None),
+            (Value::Optional(Some(inner)), key) => self.find(inner, key, presence_test),
+            _ if presence_test => Ok(None),
             _ => Err(Error::evaluate(format!("no such key: {key}"))),
         }
     }
@@ -309,40 +309,40 @@ impl<'a> Run<'a> {
     fn call(
         &mut self,
         function: &Function,
-        fitting: &[usize],
+        matching: &[usize],
         nodes: &'a [Node],
         has_pattern: bool,
     ) -> Result<Value, Error> {
-        let stops = has_pattern || function.stops_early(fitting.len(), nodes.len());
-        let (mut args, mut sizes, mut failed) =
+        let stops_early = has_pattern || function.stops_early(matching.len(), nodes.len());
+        let (mut args, mut sizes, mut first_error) =
             (Vec::with_capacity(nodes.len()), Vec::with_capacity(nodes.len()), None);
         for node in nodes {
-            match settled(self.value(node))? {
+            match propagate_fatal(self.eval(node))? {
                 Ok(value) => {
                     sizes.push(value.size());
                     args.push(value);
                 }
                 // The remaining arguments are not evaluated, so the call's cost is unknown.
-                Err(error) if stops && sizes.len() + 1 < nodes.len() => return Err(error),
+                Err(error) if stops_early && sizes.len() + 1 < nodes.len() => return Err(error),
                 Err(error) => {
                     sizes.push(1);
-                    failed = failed.or(Some(error));
+                    first_error = first_error.or(Some(error));
                 }
             }
         }
-        let known = |i: &usize| function.overloads.get(*i);
-        let overload = match failed {
+        let overload_at = |i: &usize| function.overloads.get(*i);
+        let overload = match first_error {
             Some(error) => Err(error),
             None => {
-                let found = fitting.iter().filter_map(known).find(|overload| takes(overload, &args));
-                found.ok_or_else(|| no_overload(function, &args))
+                let found = matching.iter().filter_map(overload_at).find(|overload| accepts_args(overload, &args));
+                found.ok_or_else(|| no_overload_error(function, &args))
             }
         };
         let cost = match &overload {
-            _ if fitting.len() > 1 && function.is_priced_by_overload() => 1,
-            Ok(overload) => (overload.price)(&sizes),
+            _ if matching.len() > 1 && function.has_overload_cost() => 1,
+            Ok(overload) => (overload.cost)(&sizes),
             // At least one, since some overloads charge their cost while they run.
-            Err(_) => fitting.iter().find_map(known).map_or(1, |overload| (overload.price)(&sizes).max(1)),
+            Err(_) => matching.iter().find_map(overload_at).map_or(1, |overload| (overload.cost)(&sizes).max(1)),
         };
         self.meter.charge(cost)?;
         let overload = overload?;
@@ -354,93 +354,94 @@ impl<'a> Run<'a> {
             }
             _ => (overload.body)(&args, self.meter)?,
         };
-        self.made(result)
+        self.track_allocation(result)
     }
 
     /// Accounts for a newly allocated value.
-    fn made(&mut self, value: Value) -> Result<Value, Error> {
-        self.held = self.held.saturating_add(value.weight());
-        self.grown(value)
+    fn track_allocation(&mut self, value: Value) -> Result<Value, Error> {
+        self.live_weight = self.live_weight.saturating_add(value.weight());
+        self.check_limits(value)
     }
 
     /// Charges for a value that is larger than any input could be. Depth is limited too, so that walkers may recurse.
-    fn grown(&mut self, value: Value) -> Result<Value, Error> {
-        self.meter.grow(value.weight())?;
-        if value.height() > KEPT_DEPTH {
+    fn check_limits(&mut self, value: Value) -> Result<Value, Error> {
+        self.meter.charge_size(value.weight())?;
+        if value.height() > MAX_RETAINED_DEPTH {
             return Err(Error::evaluate("exceeded max depth"));
         }
         Ok(value)
     }
 
     fn fold(&mut self, fold: &'a FoldNode) -> Result<Value, Error> {
-        let range = self.value(&fold.range)?;
-        let before = self.held;
-        let init = settled(self.value(&fold.init))?;
-        let place = self.locals.len();
-        self.locals.push(Local::Known(init));
-        let ended = match &range {
+        let range = self.eval(&fold.range)?;
+        let before = self.live_weight;
+        let init = propagate_fatal(self.eval(&fold.init))?;
+        let slot = self.locals.len();
+        self.locals.push(Local::Ready(init));
+        let outcome = match &range {
             Value::List(list) => list.iter().enumerate().try_for_each(|(i, item)| {
                 let index = || Value::Int(i64::try_from(i).unwrap_or(i64::MAX));
-                let names = if fold.pairs { (index(), Some(item.clone())) } else { (item.clone(), None) };
-                self.turn(fold, place, before, names)
+                let bindings =
+                    if fold.has_two_variables { (index(), Some(item.clone())) } else { (item.clone(), None) };
+                self.iterate(fold, slot, before, bindings)
             }),
             Value::Map(map) => map.iter().try_for_each(|(key, value)| {
-                self.turn(fold, place, before, (key.value(), fold.pairs.then(|| value.clone())))
+                self.iterate(fold, slot, before, (key.value(), fold.has_two_variables.then(|| value.clone())))
             }),
             other => Err(Some(Error::evaluate(format!("got '{}', expected iterable type", other.type_of().name())))),
         };
-        self.locals.truncate(place + 1);
-        let result = match ended {
+        self.locals.truncate(slot + 1);
+        let result = match outcome {
             Err(Some(error)) => Err(error),
-            _ => self.value(&fold.result),
+            _ => self.eval(&fold.result),
         };
-        self.locals.truncate(place);
+        self.locals.truncate(slot);
         result
     }
 
     /// Runs one loop iteration with these variable values. It ends the loop on an error, or when the condition no
     /// longer holds. `before` is the weight held outside the loop.
-    fn turn(
+    fn iterate(
         &mut self,
         fold: &'a FoldNode,
-        place: usize,
+        slot: usize,
         before: u64,
-        names: (Value, Option<Value>),
+        bindings: (Value, Option<Value>),
     ) -> Result<(), Option<Error>> {
-        self.locals.truncate(place + 1);
-        self.locals.push(Local::Known(Ok(names.0)));
-        self.locals.extend(names.1.map(|value| Local::Known(Ok(value))));
-        if matches!(settled(self.value(&fold.condition)).map_err(Some)?, Ok(Value::Bool(false))) {
+        self.locals.truncate(slot + 1);
+        self.locals.push(Local::Ready(Ok(bindings.0)));
+        self.locals.extend(bindings.1.map(|value| Local::Ready(Ok(value))));
+        if matches!(propagate_fatal(self.eval(&fold.condition)).map_err(Some)?, Ok(Value::Bool(false))) {
             return Err(None);
         }
-        let next = settled(self.value(&fold.step)).map_err(Some)?;
+        let next = propagate_fatal(self.eval(&fold.step)).map_err(Some)?;
         self.release(before, &next);
-        if let Some(accumulator) = self.locals.get_mut(place) {
-            *accumulator = Local::Known(next);
+        if let Some(accumulator) = self.locals.get_mut(slot) {
+            *accumulator = Local::Ready(next);
         }
-        self.meter.turn().map_err(Some)
+        self.meter.count_iteration().map_err(Some)
     }
 }
 
 /// Separates errors that abort the evaluation from results that a loop can carry.
-fn settled(result: Result<Value, Error>) -> Result<Result<Value, Error>, Error> {
+fn propagate_fatal(result: Result<Value, Error>) -> Result<Result<Value, Error>, Error> {
     match result {
-        Err(error) if error.is_final() => Err(error),
+        Err(error) if error.is_fatal() => Err(error),
         other => Ok(other),
     }
 }
 
 /// The value to put into a list, map or object; `None` for an empty optional.
-fn present(value: Value, optional: bool, what: &str) -> Result<Option<Value>, Error> {
+fn entry_value(value: Value, optional: bool, kind: &str) -> Result<Option<Value>, Error> {
     match value {
         value if !optional => Ok(Some(value)),
         Value::Optional(value) => Ok(value.map(|value| value.as_ref().clone())),
-        value => Err(Error::evaluate(format!("cannot initialize optional {what} from non-optional value {value}"))),
+        value => Err(Error::evaluate(format!("cannot initialize optional {kind} from non-optional value {value}"))),
     }
 }
 
 /// The error for when no overload accepts these values.
-fn no_overload(function: &Function, args: &[Value]) -> Error {
+fn no_overload_error(function: &Function, args: &[Value]) -> Error {
     if function.name.starts_with(['_', '!', '-', '@']) {
         return Error::no_such_overload();
     }
@@ -449,12 +450,12 @@ fn no_overload(function: &Function, args: &[Value]) -> Error {
 }
 
 /// Whether an overload accepts these values.
-fn takes(overload: &Overload, args: &[Value]) -> bool {
-    overload.params.len() == args.len() && overload.params.iter().zip(args).all(|(param, arg)| admits(param, arg))
+fn accepts_args(overload: &Overload, args: &[Value]) -> bool {
+    overload.params.len() == args.len() && overload.params.iter().zip(args).all(|(param, arg)| has_type(param, arg))
 }
 
 /// Whether a value has a type, as far as a shallow check can tell.
-fn admits(ty: &Type, value: &Value) -> bool {
+fn has_type(ty: &Type, value: &Value) -> bool {
     match (ty, value) {
         (Type::Dyn | Type::Param(_), _)
         | (Type::Null, Value::Null)
@@ -469,9 +470,9 @@ fn admits(ty: &Type, value: &Value) -> bool {
         | (Type::Type(_), Value::Type(_))
         | (Type::Object(_), Value::Map(_))
         | (Type::Opaque(OPTIONAL, _), Value::Optional(_)) => true,
-        (Type::List(item), Value::List(list)) => list.get(0).is_none_or(|first| admits(item, first)),
-        (Type::Map(key, of), Value::Map(map)) => {
-            map.iter().next().is_none_or(|(first, value)| admits(key, &first.value()) && admits(of, value))
+        (Type::List(item), Value::List(list)) => list.get(0).is_none_or(|first| has_type(item, first)),
+        (Type::Map(key, value_type), Value::Map(map)) => {
+            map.iter().next().is_none_or(|(first, value)| has_type(key, &first.value()) && has_type(value_type, value))
         }
         (Type::Opaque(name, _), Value::Opaque(value)) => *name == value.type_name(),
         _ => false,

@@ -29,26 +29,25 @@ impl Expression {
     /// Whether it references this variable.
     #[must_use]
     pub fn uses(&self, variable: &str) -> bool {
-        fn names(expr: &Expr, variable: &str) -> bool {
+        fn references(expr: &Expr, variable: &str) -> bool {
             let mut found = matches!(&expr.kind, Kind::Ident(name) if name.trim_start_matches('.') == variable);
-            expr.children(&mut |child| found = found || names(child, variable));
+            expr.for_each_child(&mut |child| found = found || references(child, variable));
             found
         }
-        names(&self.tree, variable)
+        references(&self.tree, variable)
     }
 
     /// Whether it selects this field of this variable: `variable.field`, in any form but an index.
     #[must_use]
     pub fn selects(&self, variable: &str, field: &str) -> bool {
-        fn found(expr: &Expr, variable: &str, field: &str) -> bool {
-            let of =
+        fn has_selection(expr: &Expr, variable: &str, field: &str) -> bool {
+            let is_variable =
                 |operand: &Expr| matches!(&operand.kind, Kind::Ident(name) if name.trim_start_matches('.') == variable);
-            let mut exists =
-                matches!(&expr.kind, Kind::Select { operand, field: name, .. } if **name == *field && of(operand));
-            expr.children(&mut |child| exists = exists || found(child, variable, field));
+            let mut exists = matches!(&expr.kind, Kind::Select { operand, field: name, .. } if **name == *field && is_variable(operand));
+            expr.for_each_child(&mut |child| exists = exists || has_selection(child, variable, field));
             exists
         }
-        found(&self.tree, variable, field)
+        has_selection(&self.tree, variable, field)
     }
 
     /// The minimum and maximum cost of one evaluation, given the variables' size bounds in `sizes`.

@@ -12,7 +12,7 @@ use crate::value::Value;
 
 /// An overload's implementation. The arguments, target first, have the types of its signature.
 ///
-/// Its [price](Overload::price) is already charged. It uses the meter only for cost that the argument sizes do not
+/// Its [cost](Overload::cost) is already charged. It uses the meter only for cost that the argument sizes do not
 /// determine.
 pub(crate) type Body = fn(&[Value], &mut Meter) -> Result<Value, Error>;
 
@@ -20,23 +20,23 @@ pub(crate) type Body = fn(&[Value], &mut Meter) -> Result<Value, Error>;
 /// its error, and all arguments.
 pub(crate) type Search = fn(Result<&Regex, Error>, &[Value], &mut Meter) -> Result<Value, Error>;
 
-/// A call's cost from its argument sizes (target first). It must be monotonic, since the same rule prices both an
-/// actual call and an expression's worst case.
-pub(crate) type Price = fn(&[u64]) -> u64;
+/// A call's cost from its argument sizes (target first). It must be monotonic, since the same rule applies to an actual
+/// call and to an expression's worst case.
+pub(crate) type CostFn = fn(&[u64]) -> u64;
 
-/// What an estimate knows of an argument.
+/// The estimate for an argument.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Known {
+pub(crate) struct ArgEstimate {
     /// Its size.
     pub(crate) size: Range,
     /// The size of each element, if they are strings or bytes.
-    pub(crate) texts: Option<Range>,
+    pub(crate) item_size: Option<Range>,
     /// Its value, if it is a number literal.
-    pub(crate) number: Option<u64>,
+    pub(crate) literal: Option<u64>,
 }
 
 /// Estimates a call's cost and result size from its arguments.
-pub(crate) type Estimate = fn(&[Known]) -> (Range, Option<Range>);
+pub(crate) type Estimate = fn(&[ArgEstimate]) -> (Range, Option<Range>);
 
 /// A function or an operator.
 #[derive(Debug, Clone)]
@@ -62,10 +62,10 @@ pub(crate) struct Overload {
     /// The implementation to use instead if it searches for a regular expression.
     pub(crate) search: Option<Search>,
     /// The cost of a call.
-    pub(crate) price: Price,
+    pub(crate) cost: CostFn,
     /// The maximum result size from the argument sizes; `None` if it is unknown or the result has no size.
-    pub(crate) grows: Option<Price>,
-    /// Upstream's estimate, where it does not follow from the price.
+    pub(crate) result_size: Option<CostFn>,
+    /// Upstream's estimate, where it does not follow from `cost`.
     pub(crate) estimate: Option<Estimate>,
 }
 
@@ -79,67 +79,67 @@ impl Function {
     /// Adds an overload that is called as `function(…)`. It costs 1.
     #[must_use]
     pub(crate) fn global(self, params: &[Type], result: Type, body: Body) -> Self {
-        self.with(false, params, result, body)
+        self.add_overload(false, params, result, body)
     }
 
     /// Adds an overload that is called as `target.function(…)`. It costs 1.
     #[must_use]
     pub(crate) fn member(self, params: &[Type], result: Type, body: Body) -> Self {
-        self.with(true, params, result, body)
+        self.add_overload(true, params, result, body)
     }
 
     /// Makes the last added overload search for the regular expression in its second argument.
     #[must_use]
-    pub(crate) fn searching(mut self, search: Search) -> Self {
+    pub(crate) fn with_search(mut self, search: Search) -> Self {
         if let Some(last) = self.overloads.last_mut() {
             last.search = Some(search);
         }
         self
     }
 
-    /// Sets the price of the overload added last.
+    /// Sets the cost of the overload added last.
     #[must_use]
-    pub(crate) fn priced(mut self, price: Price) -> Self {
+    pub(crate) fn with_cost(mut self, cost: CostFn) -> Self {
         if let Some(last) = self.overloads.last_mut() {
-            last.price = price;
+            last.cost = cost;
         }
         self
     }
 
     /// Sets the size of the result of the overload added last.
     #[must_use]
-    pub(crate) fn sized(mut self, grows: Price) -> Self {
+    pub(crate) fn with_result_size(mut self, result_size: CostFn) -> Self {
         if let Some(last) = self.overloads.last_mut() {
-            last.grows = Some(grows);
+            last.result_size = Some(result_size);
         }
         self
     }
 
     /// Sets the cost estimate of the overload added last.
     #[must_use]
-    pub(crate) fn estimated(mut self, estimate: Estimate) -> Self {
+    pub(crate) fn with_estimate(mut self, estimate: Estimate) -> Self {
         if let Some(last) = self.overloads.last_mut() {
             last.estimate = Some(estimate);
         }
         self
     }
 
-    /// Whether cel-go prices it, by the overload that the checker resolved; if several remain, a call costs 1.
-    /// Kubernetes prices its own functions by name.
-    pub(crate) fn is_priced_by_overload(&self) -> bool {
+    /// Whether cel-go derives its cost from the overload that the checker resolved; if several remain, a call costs 1.
+    /// The costs of Kubernetes' own functions depend on the name.
+    pub(crate) fn has_overload_cost(&self) -> bool {
         self.name.starts_with(['_', '@']) || matches!(self.name, "bytes" | "sort" | "string")
     }
 
     /// Whether a call stops at the first failing argument, without evaluating the rest. cel-go does so except for
     /// operators, and for functions of up to two arguments that the checker resolved to one overload.
-    pub(crate) fn stops_early(&self, fitting: usize, args: usize) -> bool {
-        args > 2 || self.name == "format" || (fitting > 1 && !self.name.starts_with(['_', '@', '!', '-']))
+    pub(crate) fn stops_early(&self, matching: usize, args: usize) -> bool {
+        args > 2 || self.name == "format" || (matching > 1 && !self.name.starts_with(['_', '@', '!', '-']))
     }
 
-    fn with(mut self, member: bool, params: &[Type], result: Type, body: Body) -> Self {
+    fn add_overload(mut self, member: bool, params: &[Type], result: Type, body: Body) -> Self {
         let params = params.to_vec();
-        let price: Price = |_| 1;
-        let overload = Overload { member, params, result, body, search: None, price, grows: None, estimate: None };
+        let cost: CostFn = |_| 1;
+        let overload = Overload { member, params, result, body, search: None, cost, result_size: None, estimate: None };
         self.overloads.push(overload);
         self
     }
@@ -155,8 +155,8 @@ impl fmt::Debug for Overload {
     }
 }
 
-/// Common prices, as in cel-go.
-pub(crate) mod price {
+/// Common cost formulas, as in cel-go.
+pub(crate) mod cost {
     /// Reading `size` characters, bytes or elements of text: a tenth each, rounded up.
     #[must_use]
     pub(crate) fn traverse(size: u64) -> u64 {

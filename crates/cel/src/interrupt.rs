@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 pub struct Interrupt(Option<Arc<dyn Fn() -> bool + Send + Sync>>);
 
 impl Interrupt {
-    /// Interrupts once `is_over` returns true. It is called often and should be fast.
+    /// Interrupts once `is_cancelled` returns true. It is called often and should be fast.
     #[must_use]
-    pub fn when(is_over: impl Fn() -> bool + Send + Sync + 'static) -> Self {
-        Self(Some(Arc::new(is_over)))
+    pub fn when(is_cancelled: impl Fn() -> bool + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(is_cancelled)))
     }
 
     /// Interrupts after a timeout.
@@ -22,8 +22,8 @@ impl Interrupt {
         Self::when(move || started.elapsed() >= timeout)
     }
 
-    pub(crate) fn is_over(&self) -> bool {
-        self.0.as_ref().is_some_and(|is_over| is_over())
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.0.as_ref().is_some_and(|is_cancelled| is_cancelled())
     }
 }
 

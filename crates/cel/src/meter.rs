@@ -25,17 +25,17 @@ const CHECK_FREQUENCY: u32 = 100;
 pub struct Meter {
     spent: u64,
     /// The cost charged for large values, which upstream does not count.
-    grown: u64,
+    size_cost: u64,
     limit: u64,
     interrupt: Interrupt,
-    turns: u32,
+    iterations: u32,
 }
 
 impl Meter {
     /// Creates a meter with this limit.
     #[must_use]
     pub fn new(limit: u64) -> Self {
-        Self { spent: 0, grown: 0, limit, interrupt: Interrupt::default(), turns: 0 }
+        Self { spent: 0, size_cost: 0, limit, interrupt: Interrupt::default(), iterations: 0 }
     }
 
     /// Makes the evaluation interruptible.
@@ -51,22 +51,22 @@ impl Meter {
     }
 
     /// Charges for a value of this [weight](crate::Value) if it exceeds any request's size. The limit is the same, but
-    /// is counted separately from what is [spent](Self::spent). Upstream's prices let such values grow almost for free,
+    /// is counted separately from what is [spent](Self::spent). Upstream's costs let such values grow almost for free,
     /// and reading one would never finish.
-    pub(crate) fn grow(&mut self, weight: u64) -> Result<(), Error> {
-        self.grown = self.grown.saturating_add(weight.saturating_sub(MAX_REQUEST_SIZE) / 10);
-        if self.grown > self.limit { Err(Error::Cost) } else { Ok(()) }
+    pub(crate) fn charge_size(&mut self, weight: u64) -> Result<(), Error> {
+        self.size_cost = self.size_cost.saturating_add(weight.saturating_sub(MAX_REQUEST_SIZE) / 10);
+        if self.size_cost > self.limit { Err(Error::Cost) } else { Ok(()) }
     }
 
     /// Fails if the evaluation was interrupted, which aborts it.
     pub(crate) fn check_interrupt(&self) -> Result<(), Error> {
-        if self.interrupt.is_over() { Err(Error::Interrupted) } else { Ok(()) }
+        if self.interrupt.is_cancelled() { Err(Error::Interrupted) } else { Ok(()) }
     }
 
     /// Counts one loop iteration, and periodically checks for an interrupt.
-    pub(crate) fn turn(&mut self) -> Result<(), Error> {
-        self.turns = self.turns.wrapping_add(1);
-        if self.turns.is_multiple_of(CHECK_FREQUENCY) { self.check_interrupt() } else { Ok(()) }
+    pub(crate) fn count_iteration(&mut self) -> Result<(), Error> {
+        self.iterations = self.iterations.wrapping_add(1);
+        if self.iterations.is_multiple_of(CHECK_FREQUENCY) { self.check_interrupt() } else { Ok(()) }
     }
 
     /// Charges `cost`. Fails once the limit is exceeded, which aborts the evaluation.

@@ -32,19 +32,19 @@ pub fn escape(name: &str) -> Option<String> {
 /// Unescapes a field name; `None` if `name` is not an escaped form.
 #[must_use]
 pub fn unescape(name: &str) -> Option<String> {
-    let (mut plain, mut rest) = (String::with_capacity(name.len()), name);
+    let (mut unescaped, mut rest) = (String::with_capacity(name.len()), name);
     while let Some(at) = rest.find("__") {
-        let behind = &rest[at + 2..];
-        let length = behind.find('_').unwrap_or(behind.len());
-        let word = &behind[..length];
-        if word.is_empty() || !behind[length..].starts_with("__") {
+        let after = &rest[at + 2..];
+        let length = after.find('_').unwrap_or(after.len());
+        let word = &after[..length];
+        if word.is_empty() || !after[length..].starts_with("__") {
             // No escape starts here, but one may start at the next character.
-            plain.push_str(&rest[..=at]);
+            unescaped.push_str(&rest[..=at]);
             rest = &rest[at + 1..];
             continue;
         }
-        plain.push_str(&rest[..at]);
-        plain.push_str(match word {
+        unescaped.push_str(&rest[..at]);
+        unescaped.push_str(match word {
             "underscores" => "__",
             "dot" => ".",
             "dash" => "-",
@@ -52,10 +52,10 @@ pub fn unescape(name: &str) -> Option<String> {
             _ if is_keyword(word) && name.len() == length + 4 => word,
             _ => return None,
         });
-        rest = &behind[length + 2..];
+        rest = &after[length + 2..];
     }
-    plain.push_str(rest);
-    (plain != name).then_some(plain)
+    unescaped.push_str(rest);
+    (unescaped != name).then_some(unescaped)
 }
 
 #[cfg(test)]
@@ -79,8 +79,8 @@ mod tests {
             let Some(escaped) = escaped else { continue };
             assert_eq!(unescape(escaped), (escaped != name).then(|| name.to_owned()), "{escaped}");
         }
-        for plain in ["a__b", "__nope__", "a__in__", "_a_", "a____b"] {
-            assert_eq!(unescape(plain), None, "{plain}");
+        for unescaped in ["a__b", "__nope__", "a__in__", "_a_", "a____b"] {
+            assert_eq!(unescape(unescaped), None, "{unescaped}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Regular expressions in Go's syntax.
 //!
-//! A short pattern can compile to megabytes (`\pL{200}`), and compiling is much slower than matching, so all patterns share
-//! one cache of a fixed size.
+//! A short pattern can compile to megabytes (`\pL{200}`), and compiling is much slower than matching, so all patterns
+//! share one cache of a fixed size.
 
 use std::sync::{Arc, LazyLock};
 
@@ -15,9 +15,9 @@ use crate::error::Error;
 /// The maximum size of one compiled pattern, in bytes.
 const MAX_COMPILED_SIZE: usize = 32 << 20;
 /// The size of one pattern's search cache, in bytes. It is counted as fully used.
-const SCRATCH: usize = 128 << 10;
+const SEARCH_CACHE_BYTES: usize = 128 << 10;
 /// The cache's capacity, in bytes.
-const CAPACITY: u64 = 256 << 20;
+const CACHE_CAPACITY_BYTES: u64 = 256 << 20;
 
 /// A compiled pattern or its error. Errors are cached too, since they take as long to compute.
 type Compiled = Result<Arc<Regex>, Error>;
@@ -32,7 +32,8 @@ fn cache(capacity: u64) -> Cache<String, Compiled> {
 }
 
 fn size(pattern: &str, compiled: &Compiled) -> u32 {
-    let bytes = SCRATCH + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage());
+    let bytes =
+        SEARCH_CACHE_BYTES + pattern.len() + compiled.as_ref().map_or(pattern.len(), |regex| regex.memory_usage());
     u32::try_from(bytes).unwrap_or(u32::MAX)
 }
 
@@ -41,7 +42,7 @@ fn size(pattern: &str, compiled: &Compiled) -> u32 {
 /// # Errors
 /// The pattern is invalid, or takes more than 32 MiB.
 pub fn compile(pattern: &str) -> Result<Arc<Regex>, Error> {
-    static CACHE: LazyLock<Cache<String, Compiled>> = LazyLock::new(|| cache(CAPACITY));
+    static CACHE: LazyLock<Cache<String, Compiled>> = LazyLock::new(|| cache(CACHE_CAPACITY_BYTES));
     compile_in(&CACHE, pattern)
 }
 
@@ -57,18 +58,18 @@ fn compile_in(cache: &Cache<String, Compiled>, pattern: &str) -> Compiled {
 }
 
 fn build(pattern: &str) -> Compiled {
-    let limits = Regex::config().nfa_size_limit(Some(MAX_COMPILED_SIZE)).hybrid_cache_capacity(SCRATCH);
+    let limits = Regex::config().nfa_size_limit(Some(MAX_COMPILED_SIZE)).hybrid_cache_capacity(SEARCH_CACHE_BYTES);
     let syntax = syntax::Config::new().octal(pattern.contains(r"\0"));
-    Regex::builder().configure(limits).syntax(syntax).build(&translated(pattern)).map(Arc::new).map_err(|error| {
-        let why = error.syntax_error().map_or_else(|| "expression too large".to_owned(), ToString::to_string);
-        let why = why.lines().last().unwrap_or_default().trim_start_matches("error: ");
-        Error::evaluate(format!("error parsing regexp: {why}: `{pattern}`"))
+    Regex::builder().configure(limits).syntax(syntax).build(&translate(pattern)).map(Arc::new).map_err(|error| {
+        let reason = error.syntax_error().map_or_else(|| "expression too large".to_owned(), ToString::to_string);
+        let reason = reason.lines().last().unwrap_or_default().trim_start_matches("error: ");
+        Error::evaluate(format!("error parsing regexp: {reason}: `{pattern}`"))
     })
 }
 
 /// Translates a Go pattern into the regex crate's syntax. In Go, `\d` and similar classes are ASCII-only, and classes
 /// do not nest.
-fn translated(pattern: &str) -> String {
+fn translate(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut in_class = false;
     let mut characters = pattern.chars().peekable();
@@ -86,7 +87,7 @@ fn translated(pattern: &str) -> String {
                     out.push(boundary);
                     out.push(')');
                 }
-                Some(plain @ ('<' | '>')) => out.push(plain),
+                Some(literal @ ('<' | '>')) => out.push(literal),
                 Some('Q') if !in_class => {
                     while let Some(quoted) = characters.next() {
                         if quoted == '\\' && characters.next_if_eq(&'E').is_some() {
@@ -128,7 +129,7 @@ fn translated(pattern: &str) -> String {
                 in_class = false;
                 out.push(']');
             }
-            '{' if !in_class && !is_count(characters.clone()) => out.push_str(r"\{"),
+            '{' if !in_class && !is_repetition(characters.clone()) => out.push_str(r"\{"),
             '&' | '~' if in_class => out.extend(['\\', character]),
             other => out.push(other),
         }
@@ -137,7 +138,7 @@ fn translated(pattern: &str) -> String {
 }
 
 /// Whether a repetition count follows a `{`: `3}`, `3,}`, `3,5}`. If not, Go treats the brace as a literal.
-fn is_count(mut rest: impl Iterator<Item = char>) -> bool {
+fn is_repetition(mut rest: impl Iterator<Item = char>) -> bool {
     let (mut digits, mut next) = (0, rest.next());
     while next.is_some_and(|c| c.is_ascii_digit()) {
         (digits, next) = (digits + 1, rest.next());
@@ -153,8 +154,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_mean_what_they_mean_in_go() {
-        for (pattern, text, found) in [
+    fn patterns_have_go_semantics() {
+        for (pattern, text, is_match) in [
             (r"^\d+$", "12", true),
             (r"^\d+$", "१२", false),
             (r"^[\w.-]+$", "a.b-c_1", true),
@@ -169,23 +170,23 @@ mod tests {
             ("^a.c$", "abc", true),
             (r"^{\p{Lu}{2}}$", "{AB}", true),
         ] {
-            assert_eq!(compile(pattern).unwrap().is_match(text), found, "{pattern}");
+            assert_eq!(compile(pattern).unwrap().is_match(text), is_match, "{pattern}");
         }
         assert!(compile("(").unwrap_err().to_string().starts_with("error parsing regexp: "));
     }
 
     /// The message is Go's, although Go's limit is higher.
     #[test]
-    fn what_is_too_large_is_refused() {
+    fn rejects_oversized_patterns() {
         let pattern = r"\p{L}{1,1000}";
-        let large = format!("error parsing regexp: expression too large: `{pattern}`");
-        assert_eq!(compile(pattern).unwrap_err().to_string(), large);
+        let expected = format!("error parsing regexp: expression too large: `{pattern}`");
+        assert_eq!(compile(pattern).unwrap_err().to_string(), expected);
     }
 
     #[test]
-    fn the_cache_is_bounded_and_admits_new_patterns() {
+    fn cache_is_bounded_and_admits_new_patterns() {
         // Room for three small patterns and not for four.
-        let cache = cache(4 * SCRATCH as u64);
+        let cache = cache(4 * SEARCH_CACHE_BYTES as u64);
         for pattern in ["a", "a", "b", "c", "a", "d"] {
             compile_in(&cache, pattern).unwrap();
         }

@@ -1,7 +1,7 @@
 //! An executable expression, with names resolved and constants folded.
 //!
-//! Step costs are upstream's (cel-go's `interpreter/runtimecost.go`, with Kubernetes' options): constants are free, and a
-//! chain such as `a.b[0].c` costs one, plus one per step.
+//! Step costs are upstream's (cel-go's `interpreter/runtimecost.go`, with Kubernetes' options): constants are free, and
+//! a chain such as `a.b[0].c` costs one, plus one per step.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use crate::ast::{Access, Call, Entry, Expr, Field, Fold, Kind, operator};
 use crate::error::Error;
-use crate::eval::Run;
+use crate::eval::Evaluator;
 use crate::function::Function;
 use crate::meter::Meter;
 use crate::syntax::MAX_HEIGHT;
@@ -25,7 +25,7 @@ pub trait Variables {
 /// Names and values.
 impl<const N: usize> Variables for [(&str, Value); N] {
     fn get(&self, name: &str) -> Option<Value> {
-        self.iter().find(|(known, _)| *known == name).map(|(_, value)| value.clone())
+        self.iter().find(|(declared, _)| *declared == name).map(|(_, value)| value.clone())
     }
 }
 
@@ -38,8 +38,8 @@ pub struct Program {
 
 impl Program {
     pub(crate) fn new(source: Arc<str>, tree: &Expr) -> Self {
-        let mut planner = Planner { locals: Vec::new(), spare: MAX_HEIGHT.saturating_sub(tree.height) };
-        Self { source, root: Arc::new(planner.node(tree)) }
+        let mut planner = Planner { locals: Vec::new(), spare_height: MAX_HEIGHT.saturating_sub(tree.height) };
+        Self { source, root: Arc::new(planner.plan(tree)) }
     }
 
     /// Its source text.
@@ -51,7 +51,7 @@ impl Program {
     /// Evaluates it with these variables, charging the cost to `meter`.
     pub fn evaluate(&self, variables: &dyn Variables, meter: &mut Meter) -> Result<Value, Error> {
         meter.check_interrupt()?;
-        Run::new(variables, meter).value(&self.root)
+        Evaluator::new(variables, meter).eval(&self.root)
     }
 }
 
@@ -70,13 +70,13 @@ pub(crate) enum Node {
         cost: u64,
     },
     Local {
-        place: usize,
+        slot: usize,
         cost: u64,
     },
     Select {
         operand: Box<Node>,
         field: Value,
-        how: Access,
+        access: Access,
         cost: u64,
     },
     Index {
@@ -86,7 +86,7 @@ pub(crate) enum Node {
         cost: u64,
     },
     /// `x in [1, 2]`: whether it is one of these constants.
-    Among {
+    InConstants {
         item: Box<Node>,
         list: List,
         index: Index,
@@ -94,21 +94,21 @@ pub(crate) enum Node {
     All(Vec<Node>),
     Any(Vec<Node>),
     If(Box<[Node; 3]>),
-    /// `==`, or `!=` if `same` is false.
+    /// `==`, or `!=` if `is_eq` is false.
     Equals {
         operands: Box<[Node; 2]>,
-        same: bool,
+        is_eq: bool,
     },
     /// `@not_strictly_false`: errors also continue the loop.
-    GoesOn(Box<Node>),
-    /// `a.or(b)`, or `a.orValue(b)` if `plain`.
-    Otherwise {
+    NotStrictlyFalse(Box<Node>),
+    /// `a.or(b)`, or `a.orValue(b)` if it `unwraps`.
+    OptionalOr {
         operands: Box<[Node; 2]>,
-        plain: bool,
+        unwraps: bool,
     },
     Call {
         function: Arc<Function>,
-        fitting: Vec<usize>,
+        matching: Vec<usize>,
         args: Vec<Node>,
         /// Whether it searches for a literal regular expression.
         has_pattern: bool,
@@ -129,10 +129,10 @@ pub(crate) enum Node {
         entries: Vec<Node>,
     },
     Fold(Box<FoldNode>),
-    /// A bound value and the expression that uses it. If it `waits`, it is evaluated on first use.
-    Named {
+    /// A bound value and the expression that uses it. If it `is_lazy`, it is evaluated on first use.
+    Bind {
         parts: Box<[Node; 2]>,
-        waits: bool,
+        is_lazy: bool,
     },
 }
 
@@ -140,7 +140,7 @@ pub(crate) enum Node {
 pub(crate) struct FoldNode {
     pub(crate) range: Node,
     /// Whether the key or index is a variable, too.
-    pub(crate) pairs: bool,
+    pub(crate) has_two_variables: bool,
     pub(crate) init: Node,
     pub(crate) condition: Node,
     pub(crate) step: Node,
@@ -151,7 +151,7 @@ pub(crate) struct FoldNode {
 
 impl Node {
     /// The cost of a lookup step on this node, including starting a lookup if it is not one already.
-    fn step(&self) -> u64 {
+    fn step_cost(&self) -> u64 {
         match self {
             Self::Variable { .. } | Self::Local { .. } | Self::Select { .. } | Self::Index { .. } | Self::If(_) => 1,
             _ => 2,
@@ -159,22 +159,22 @@ impl Node {
     }
 
     /// Makes this lookup part of another, so that its start is not charged.
-    fn join(&mut self) {
+    fn waive_start_cost(&mut self) {
         match self {
             Self::Variable { cost, .. } | Self::Local { cost, .. } => *cost = 0,
             Self::Select { operand, cost, .. } | Self::Index { operand, cost, .. } => {
                 *cost = 1;
-                operand.join();
+                operand.waive_start_cost();
             }
             _ => {}
         }
     }
 
     /// Whether it is a lookup in the result of `c ? a : b`.
-    fn is_of_choice(&self) -> bool {
+    fn starts_at_conditional(&self) -> bool {
         match self {
             Self::If(_) => true,
-            Self::Select { operand, .. } | Self::Index { operand, .. } => operand.is_of_choice(),
+            Self::Select { operand, .. } | Self::Index { operand, .. } => operand.starts_at_conditional(),
             _ => false,
         }
     }
@@ -183,10 +183,10 @@ impl Node {
         matches!(self, Self::Constant(_))
     }
 
-    /// Folds the node into a constant if it `is_fixed`. A node that fails is left to fail at evaluation.
-    fn folded(self, is_fixed: bool) -> Self {
-        let nothing: [(&str, Value); 0] = [];
-        match is_fixed.then(|| Run::new(&nothing, &mut Meter::new(u64::MAX)).value(&self)) {
+    /// Folds the node into a constant if it `has_constant_args`. A node that fails is left to fail at evaluation.
+    fn constant_fold(self, has_constant_args: bool) -> Self {
+        let no_variables: [(&str, Value); 0] = [];
+        match has_constant_args.then(|| Evaluator::new(&no_variables, &mut Meter::new(u64::MAX)).eval(&self)) {
             Some(Ok(value)) => Self::Constant(value),
             _ => self,
         }
@@ -202,166 +202,182 @@ struct Planner {
     locals: Vec<Arc<str>>,
     /// The remaining height budget for lazy values. Each is evaluated beneath the node that uses it, and the combined
     /// depth must not exceed the maximum tree height.
-    spare: u16,
+    spare_height: u16,
 }
 
 impl Planner {
-    fn boxed(&mut self, expr: &Expr) -> Box<Node> {
-        Box::new(self.node(expr))
+    fn plan_boxed(&mut self, expr: &Expr) -> Box<Node> {
+        Box::new(self.plan(expr))
     }
 
-    fn nodes<'a>(&mut self, exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Node> {
-        exprs.into_iter().map(|expr| self.node(expr)).collect()
+    fn plan_all<'a>(&mut self, exprs: impl IntoIterator<Item = &'a Expr>) -> Vec<Node> {
+        exprs.into_iter().map(|expr| self.plan(expr)).collect()
     }
 
-    fn local(&self, name: &str) -> Option<usize> {
-        self.locals.iter().rposition(|known| &**known == name)
+    fn slot_of(&self, name: &str) -> Option<usize> {
+        self.locals.iter().rposition(|declared| &**declared == name)
     }
 
-    fn node(&mut self, expr: &Expr) -> Node {
+    fn plan(&mut self, expr: &Expr) -> Node {
         match &expr.kind {
             Kind::Literal(value) => Node::Constant(value.clone()),
-            Kind::Ident(name) => match self.local(name) {
-                Some(place) => Node::Local { place, cost: 1 },
+            Kind::Ident(name) => match self.slot_of(name) {
+                Some(slot) => Node::Local { slot, cost: 1 },
                 None => Node::Variable { name: name.trim_start_matches('.').into(), cost: 1 },
             },
-            Kind::Select { operand, field, how } => {
-                let mut operand = self.boxed(operand);
-                if *how == Access::Has {
-                    operand.join();
+            Kind::Select { operand, field, access } => {
+                let mut operand = self.plan_boxed(operand);
+                if *access == Access::Has {
+                    operand.waive_start_cost();
                 }
                 // Upstream refunds the start of the lookup, which costs nothing if it started at a conditional.
-                let cost = if *how == Access::Has { u64::from(!operand.is_of_choice()) } else { operand.step() };
-                Node::Select { operand, field: Value::String(field.clone()), how: *how, cost }
+                let cost = if *access == Access::Has {
+                    u64::from(!operand.starts_at_conditional())
+                } else {
+                    operand.step_cost()
+                };
+                Node::Select { operand, field: Value::String(field.clone()), access: *access, cost }
             }
-            Kind::Call(call) => self.call(call),
+            Kind::Call(call) => self.plan_call(call),
             Kind::List(items) => {
-                let items: Vec<_> = items.iter().map(|item| (self.node(&item.value), item.optional)).collect();
-                let is_fixed = items.iter().all(|(item, optional)| item.is_constant() && !optional);
-                Node::List(items).folded(is_fixed)
+                let items: Vec<_> = items.iter().map(|item| (self.plan(&item.value), item.optional)).collect();
+                let has_constant_args = items.iter().all(|(item, optional)| item.is_constant() && !optional);
+                Node::List(items).constant_fold(has_constant_args)
             }
             Kind::Map(entries) => {
-                let entry = |e: &Entry| (self.node(&e.key), self.node(&e.value), e.optional);
+                let entry = |e: &Entry| (self.plan(&e.key), self.plan(&e.value), e.optional);
                 let entries: Vec<_> = entries.iter().map(entry).collect();
-                let is_fixed =
+                let is_constant_entry =
                     |(key, value, optional): &(Node, Node, bool)| key.is_constant() && value.is_constant() && !optional;
-                let is_fixed = entries.iter().all(is_fixed);
-                Node::Map { entries, object: None }.folded(is_fixed)
+                let has_constant_args = entries.iter().all(is_constant_entry);
+                Node::Map { entries, object: None }.constant_fold(has_constant_args)
             }
-            Kind::Struct { fields, of, .. } => {
+            Kind::Struct { fields, object_type: of, .. } => {
                 let field =
-                    |f: &Field| (Node::Constant(Value::String(f.name.clone())), self.node(&f.value), f.optional);
+                    |f: &Field| (Node::Constant(Value::String(f.name.clone())), self.plan(&f.value), f.optional);
                 Node::Map { entries: fields.iter().map(field).collect(), object: of.clone() }
             }
-            Kind::Fold(fold) => self.fold(fold),
+            Kind::Fold(fold) => self.plan_fold(fold),
         }
     }
 
-    fn call(&mut self, call: &Call) -> Node {
-        let args: Vec<&Expr> = call.target.as_deref().into_iter().chain(&call.args).collect();
-        match (&*call.function, args.as_slice()) {
-            (operator::AND, args) => return Node::All(self.nodes(args.iter().copied())),
-            (operator::OR, args) => return Node::Any(self.nodes(args.iter().copied())),
-            (operator::IF, [condition, yes, no]) => {
-                let (condition, mut yes, mut no) = (self.node(condition), self.node(yes), self.node(no));
-                yes.join();
-                no.join();
-                return Node::If(Box::new([condition, yes, no]));
+    fn plan_call(&mut self, plan_call: &Call) -> Node {
+        let args: Vec<&Expr> = plan_call.target.as_deref().into_iter().chain(&plan_call.args).collect();
+        match (&*plan_call.function, args.as_slice()) {
+            (operator::AND, args) => return Node::All(self.plan_all(args.iter().copied())),
+            (operator::OR, args) => return Node::Any(self.plan_all(args.iter().copied())),
+            (operator::IF, [condition, if_true, if_false]) => {
+                let (condition, mut if_true, mut if_false) =
+                    (self.plan(condition), self.plan(if_true), self.plan(if_false));
+                if_true.waive_start_cost();
+                if_false.waive_start_cost();
+                return Node::If(Box::new([condition, if_true, if_false]));
             }
             (name @ (operator::EQUALS | operator::NOT_EQUALS), [a, b]) => {
                 return Node::Equals {
-                    operands: Box::new([self.node(a), self.node(b)]),
-                    same: name == operator::EQUALS,
+                    operands: Box::new([self.plan(a), self.plan(b)]),
+                    is_eq: name == operator::EQUALS,
                 };
             }
-            (operator::NOT_STRICTLY_FALSE, [arg]) => return Node::GoesOn(self.boxed(arg)),
+            (operator::NOT_STRICTLY_FALSE, [arg]) => return Node::NotStrictlyFalse(self.plan_boxed(arg)),
             (name @ (operator::INDEX | operator::OPTIONAL_INDEX), [operand, index]) => {
-                let (operand, mut index) = (self.boxed(operand), self.boxed(index));
-                index.join();
-                let cost = operand.step();
+                let (operand, mut index) = (self.plan_boxed(operand), self.plan_boxed(index));
+                index.waive_start_cost();
+                let cost = operand.step_cost();
                 return Node::Index { operand, index, optional: name == operator::OPTIONAL_INDEX, cost };
             }
             (name @ ("or" | "orValue"), [a, b]) => {
-                return Node::Otherwise { operands: Box::new([self.node(a), self.node(b)]), plain: name == "orValue" };
+                return Node::OptionalOr {
+                    operands: Box::new([self.plan(a), self.plan(b)]),
+                    unwraps: name == "orValue",
+                };
             }
-            (operator::ADD, [list, more]) => {
-                if let (Some(list), Kind::List(items)) = (self.accumulator(list), &more.kind)
+            (operator::ADD, [list, appended]) => {
+                if let (Some(list), Kind::List(items)) = (self.accumulator_slot(list), &appended.kind)
                     && let [item] = items.as_slice()
                     && !item.optional
                 {
-                    return Node::Push { list, item: self.boxed(&item.value) };
+                    return Node::Push { list, item: self.plan_boxed(&item.value) };
                 }
             }
             ("cel.@mapInsert", [map, entries @ ..]) => {
-                if let Some(map) = self.accumulator(map) {
-                    return Node::Insert { map, entries: self.nodes(entries.iter().copied()) };
+                if let Some(map) = self.accumulator_slot(map) {
+                    return Node::Insert { map, entries: self.plan_all(entries.iter().copied()) };
                 }
             }
             _ => {}
         }
         // The checker leaves none unresolved.
-        let Some((function, fitting)) = &call.resolved else { return Node::Constant(Value::Null) };
-        let mut args = self.nodes(args);
+        let Some((function, matching)) = &plan_call.resolved else { return Node::Constant(Value::Null) };
+        let mut args = self.plan_all(args);
         if let (operator::IN, [_], [_, Node::Constant(Value::List(list))]) =
-            (function.name, fitting.as_slice(), args.as_slice())
-            && list.iter().all(is_plain)
+            (function.name, matching.as_slice(), args.as_slice())
+            && list.iter().all(is_primitive)
         {
             let (list, index) = (list.clone(), Index::new(&ListKind::Set, list.as_slice()));
             return match list.is_empty() {
                 true => Node::Constant(Value::Bool(false)),
-                false => Node::Among { item: Box::new(args.swap_remove(0)), list, index },
+                false => Node::InConstants { item: Box::new(args.swap_remove(0)), list, index },
             };
         }
-        let is_fixed = CONVERSIONS.contains(&function.name) && matches!(args.as_slice(), [Node::Constant(_)]);
-        let is_written = matches!(args.get(1), Some(Node::Constant(Value::String(_))));
-        let searches = function.overloads.iter().any(|overload| overload.search.is_some());
-        let has_pattern = searches && is_written;
-        Node::Call { function: function.clone(), fitting: fitting.clone(), args, has_pattern }.folded(is_fixed)
+        let has_constant_args = CONVERSIONS.contains(&function.name) && matches!(args.as_slice(), [Node::Constant(_)]);
+        let is_literal = matches!(args.get(1), Some(Node::Constant(Value::String(_))));
+        let takes_regex = function.overloads.iter().any(|overload| overload.search.is_some());
+        let has_pattern = takes_regex && is_literal;
+        Node::Call { function: function.clone(), matching: matching.clone(), args, has_pattern }
+            .constant_fold(has_constant_args)
     }
 
     /// The slot of a macro's accumulator, if `expr` refers to it.
-    fn accumulator(&self, expr: &Expr) -> Option<usize> {
+    fn accumulator_slot(&self, expr: &Expr) -> Option<usize> {
         match &expr.kind {
-            Kind::Ident(name) if name.starts_with('@') => self.local(name),
+            Kind::Ident(name) if name.starts_with('@') => self.slot_of(name),
             _ => None,
         }
     }
 
-    fn fold(&mut self, fold: &Fold) -> Node {
-        if matches!(fold.condition.kind, Kind::Literal(Value::Bool(false))) {
-            return self.named(fold);
+    fn plan_fold(&mut self, plan_fold: &Fold) -> Node {
+        if matches!(plan_fold.condition.kind, Kind::Literal(Value::Bool(false))) {
+            return self.plan_bind(plan_fold);
         }
-        let (range, init) = (self.node(&fold.range), self.node(&fold.init));
-        self.locals.push(fold.accumulator.clone());
-        let outside = self.locals.len();
-        self.locals.push(fold.variable.clone());
-        self.locals.extend(fold.second.clone());
-        let (condition, step) = (self.node(&fold.condition), self.node(&fold.step));
-        self.locals.truncate(outside);
-        let result = self.node(&fold.result);
+        let (range, init) = (self.plan(&plan_fold.range), self.plan(&plan_fold.init));
+        self.locals.push(plan_fold.accumulator.clone());
+        let outer_len = self.locals.len();
+        self.locals.push(plan_fold.variable.clone());
+        self.locals.extend(plan_fold.second.clone());
+        let (condition, step) = (self.plan(&plan_fold.condition), self.plan(&plan_fold.step));
+        self.locals.truncate(outer_len);
+        let result = self.plan(&plan_fold.result);
         self.locals.pop();
-        Node::Fold(Box::new(FoldNode { range, pairs: fold.second.is_some(), init, condition, step, result }))
+        Node::Fold(Box::new(FoldNode {
+            range,
+            has_two_variables: plan_fold.second.is_some(),
+            init,
+            condition,
+            step,
+            result,
+        }))
     }
 
     /// A loop with no iterations, which only binds its initial value to a name.
-    fn named(&mut self, fold: &Fold) -> Node {
-        let left = self.spare.checked_sub(fold.init.height);
-        self.spare = left.unwrap_or(self.spare);
-        let value = self.node(&fold.init);
+    fn plan_bind(&mut self, fold: &Fold) -> Node {
+        let remaining = self.spare_height.checked_sub(fold.init.height);
+        self.spare_height = remaining.unwrap_or(self.spare_height);
+        let value = self.plan(&fold.init);
         self.locals.push(fold.accumulator.clone());
-        let result = self.node(&fold.result);
+        let result = self.plan(&fold.result);
         self.locals.pop();
-        Node::Named { parts: Box::new([value, result]), waits: left.is_some() }
+        Node::Bind { parts: Box::new([value, result]), is_lazy: remaining.is_some() }
     }
 }
 
 /// Whether cel-go looks this constant up in constant time.
-fn is_plain(value: &Value) -> bool {
+fn is_primitive(value: &Value) -> bool {
     matches!(value, Value::Bool(_) | Value::Int(_) | Value::Uint(_) | Value::Double(_) | Value::String(_))
 }
 
 /// An object of a type, or a map.
-pub(crate) fn container(object: Option<&Arc<ObjectType>>, entries: BTreeMap<Key, Value>) -> Value {
+pub(crate) fn map_or_object(object: Option<&Arc<ObjectType>>, entries: BTreeMap<Key, Value>) -> Value {
     Value::Map(match object {
         Some(object) => Map::object(entries, object.clone()),
         None => Map::new(entries),

@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 /// The maximum number of issues reported per expression.
 const MAX_ISSUES: usize = 100;
 /// The longest line that is shown, in bytes.
-const MAX_SNIPPET: usize = 16384;
+const MAX_SNIPPET_BYTES: usize = 16384;
 
 /// One error in an expression.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl fmt::Display for Issues {
             if i > 0 {
                 f.write_char('\n')?;
             }
-            show(f, &self.source, issue)?;
+            write_issue(f, &self.source, issue)?;
         }
         match self.issues.len().saturating_sub(MAX_ISSUES) {
             0 => Ok(()),
@@ -65,24 +65,24 @@ impl fmt::Display for Issues {
 }
 
 /// Formats one issue with its source line and a marker under the position.
-fn show(f: &mut fmt::Formatter<'_>, source: &str, issue: &Issue) -> fmt::Result {
+fn write_issue(f: &mut fmt::Formatter<'_>, source: &str, issue: &Issue) -> fmt::Result {
     let Some(at) = issue.at else {
         return write!(f, "ERROR: <input>:-1:0: {}", issue.message);
     };
-    let (mut number, mut column, mut rest) = (1, at as usize, source);
+    let (mut line_number, mut column, mut rest) = (1, at as usize, source);
     while let Some((line, after)) = rest.split_once('\n') {
         let length = line.chars().count();
         if column <= length {
             break;
         }
-        (number, column, rest) = (number + 1, column - length - 1, after);
+        (line_number, column, rest) = (line_number + 1, column - length - 1, after);
     }
     if source.is_empty() {
         return write!(f, "ERROR: <input>:1:0: {}", issue.message);
     }
-    write!(f, "ERROR: <input>:{number}:{}: {}", column + 1, issue.message)?;
+    write!(f, "ERROR: <input>:{line_number}:{}: {}", column + 1, issue.message)?;
     let line = rest.split('\n').next().unwrap_or_default();
-    if line.len() > MAX_SNIPPET {
+    if line.len() > MAX_SNIPPET_BYTES {
         return Ok(());
     }
     let line = line.replace('\t', " ");

@@ -84,16 +84,16 @@ impl Type {
         Self::Map(Arc::new(key), Arc::new(value))
     }
 
-    /// `type(of)`
+    /// `type(inner)`
     #[must_use]
-    pub fn type_of(of: Self) -> Self {
-        Self::Type(Some(Arc::new(of)))
+    pub fn type_of(inner: Self) -> Self {
+        Self::Type(Some(Arc::new(inner)))
     }
 
-    /// `optional_type(of)`
+    /// `optional_type(inner)`
     #[must_use]
-    pub fn optional(of: Self) -> Self {
-        Self::Opaque(OPTIONAL, Arc::new([of]))
+    pub fn optional(inner: Self) -> Self {
+        Self::Opaque(OPTIONAL, Arc::new([inner]))
     }
 
     /// An opaque library type.
@@ -163,7 +163,7 @@ impl fmt::Display for Type {
             Self::Timestamp => f.write_str("timestamp"),
             Self::List(item) => write!(f, "list({item})"),
             Self::Map(key, value) => write!(f, "map({key}, {value})"),
-            Self::Type(Some(of)) => write!(f, "type({of})"),
+            Self::Type(Some(inner)) => write!(f, "type({inner})"),
             Self::Opaque(name, parameters) if !parameters.is_empty() => {
                 write!(f, "{name}(")?;
                 for (i, parameter) in parameters.iter().enumerate() {

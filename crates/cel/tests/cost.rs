@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use trireme_cel::{Env, Error, Interrupt, Meter, Range, Sizes, Type, Value, from_json, limit};
 
-fn spent<const N: usize>(expression: &str, variables: &[(&str, Value); N]) -> u64 {
+fn cost_of<const N: usize>(expression: &str, variables: &[(&str, Value); N]) -> u64 {
     let env = variables.iter().fold(Env::kubernetes(), |env, (name, value)| env.variable(name, value.type_of()));
     let mut meter = Meter::new(limit::CALL);
     let value = env.compile(expression).unwrap().program().evaluate(variables, &mut meter);
@@ -56,10 +56,10 @@ fn runtime_cost() {
         ("x.?val.?g.?h.orValue(1)", nested(), 2),
         ("x[?'none'].hasValue()", nested(), 2),
     ] {
-        assert_eq!(spent(expression, &variables), cost, "{expression}");
+        assert_eq!(cost_of(expression, &variables), cost, "{expression}");
     }
-    let [one, x] = [("y", Value::list(vec![Value::Null])), ("x", Value::Int(1))];
-    assert_eq!(spent("(x > 2 ? y : y).all(z, true)", &[one, x]), 6);
+    let [y, x] = [("y", Value::list(vec![Value::Null])), ("x", Value::Int(1))];
+    assert_eq!(cost_of("(x > 2 ? y : y).all(z, true)", &[y, x]), 6);
 }
 
 /// Follows cel-go's `interpreter/runtimecost.go`: each step is charged when it yields a value, and an error counts as
@@ -67,7 +67,7 @@ fn runtime_cost() {
 /// happens.
 #[test]
 fn failed_steps_are_charged() {
-    let nothing = || [("x", Value::Null)];
+    let variables = || [("x", Value::Null)];
     for (expression, cost) in [
         // The division, and the comparison that uses it.
         ("1 / 0 > 0 || true", 2),
@@ -85,7 +85,7 @@ fn failed_steps_are_charged() {
         ("{'a': 1 / 0}.a == 1 || true", 33),
         ("[1, 2].map(i, 1 / (i - i)) == [1] || true", 2 * 16 + 2),
     ] {
-        assert_eq!(spent(expression, &nothing()), cost, "{expression}");
+        assert_eq!(cost_of(expression, &variables()), cost, "{expression}");
     }
 }
 
@@ -106,7 +106,8 @@ fn unused_bindings_are_free() {
     }
 }
 
-/// As the cases of `pkg/admission/plugin/cel/condition_test.go` in k8s.io/apiserver, which run in the server's environment.
+/// As the cases of `pkg/admission/plugin/cel/condition_test.go` in k8s.io/apiserver, which run in the server's
+/// environment.
 #[test]
 fn runtime_cost_in_the_server() {
     for (expression, cost) in [
@@ -116,11 +117,11 @@ fn runtime_cost_in_the_server() {
         ("size(['aa', 'bb', 'cc', 'd', 'e', 'f', 'g', 'h', 'i', 'j'].join(' ')) > 0", 7),
         ("size('abc 123 def 123'.find('123')) > 0", 4),
         ("quantity(\"200M\") == quantity(\"0.2G\") && quantity(\"0.2G\") == quantity(\"200M\")", 6),
-        // This case is from `library/cost.go` instead: only `==` has the same price for all addresses.
+        // This case is from `library/cost.go` instead: only `==` has the same cost for all addresses.
         ("ip('2001:db8::1') == ip('::1')", 2 + 1 + 1),
         ("ip('2001:db8::1') != ip('::1')", 2 + 1 + 2),
     ] {
-        assert_eq!(spent(expression, &[]), cost, "{expression}");
+        assert_eq!(cost_of(expression, &[]), cost, "{expression}");
     }
 }
 
@@ -153,7 +154,7 @@ fn exceeding_the_cost_limit_aborts() {
 #[test]
 fn compiling_regular_expressions_is_free() {
     let x = [("x", Value::list((0..1000).map(|i| Value::string(i.to_string())).collect()))];
-    let cost = |pattern: &str| spent(&format!("x.all(s, s.matches({pattern}))"), &x);
+    let cost = |pattern: &str| cost_of(&format!("x.all(s, s.matches({pattern}))"), &x);
     assert_eq!(cost("'^.+'"), 2 + 1000 * 5);
     // One more for the concatenation, and one for `s`.
     assert_eq!(cost("'^' + s"), 2 + 1000 * 7);
@@ -161,7 +162,7 @@ fn compiling_regular_expressions_is_free() {
 
 /// Like cel-go's `ContextEval`, which checks every hundred iterations.
 #[test]
-fn an_interrupt_aborts_an_evaluation() {
+fn interrupt_aborts_evaluation() {
     let env = Env::kubernetes().variable("x", Type::list(Type::Int));
     let x = [("x", Value::list((0..100).map(Value::Int).collect()))];
     let checks = Arc::new(AtomicUsize::new(0));
@@ -170,16 +171,16 @@ fn an_interrupt_aborts_an_evaluation() {
     // Logical operators do not absorb the error.
     let program = env.compile("x.all(a, x.all(b, a + b >= 0)) || true").unwrap().program();
     let mut meter = Meter::new(limit::CALL).interrupted_by(&interrupt);
-    let ended = program.evaluate(&x, &mut meter).unwrap_err();
-    assert_eq!(ended.to_string(), "operation interrupted: context deadline exceeded");
+    let error = program.evaluate(&x, &mut meter).unwrap_err();
+    assert_eq!(error.to_string(), "operation interrupted: context deadline exceeded");
     assert_eq!(checks.load(Ordering::Relaxed), 4);
-    let over = Interrupt::when(|| true);
+    let cancelled = Interrupt::when(|| true);
     let program = env.compile("true").unwrap().program();
-    let none = program.evaluate(&x, &mut Meter::new(limit::CALL).interrupted_by(&over));
-    assert!(matches!(none, Err(Error::Interrupted)));
-    for (timeout, is_over) in [(Duration::ZERO, true), (Duration::MAX, false)] {
+    let result = program.evaluate(&x, &mut Meter::new(limit::CALL).interrupted_by(&cancelled));
+    assert!(matches!(result, Err(Error::Interrupted)));
+    for (timeout, is_expired) in [(Duration::ZERO, true), (Duration::MAX, false)] {
         let mut meter = Meter::new(limit::CALL).interrupted_by(&Interrupt::after(timeout));
-        assert_eq!(program.evaluate(&x, &mut meter).is_err(), is_over);
+        assert_eq!(program.evaluate(&x, &mut meter).is_err(), is_expired);
     }
 }
 
@@ -189,14 +190,14 @@ fn value_depth_is_bounded() {
     let env = Env::kubernetes().variable("x", Type::Dyn);
     let program = env.compile(&("[".repeat(200) + "x" + &"]".repeat(200))).unwrap().program();
     let mut value = Value::Null;
-    let ended = (0..10).find_map(|_| {
+    let error = (0..10).find_map(|_| {
         match program.evaluate(&[("x", value.clone())], &mut Meter::new(limit::CALL)) {
             Ok(next) => value = next,
             Err(error) => return Some(error.to_string()),
         }
         None
     });
-    assert_eq!(ended.as_deref(), Some("exceeded max depth"));
+    assert_eq!(error.as_deref(), Some("exceeded max depth"));
 }
 
 struct Bounds;
@@ -241,7 +242,7 @@ fn held_memory_is_bounded_and_released_memory_is_not_counted() {
 }
 
 #[test]
-fn a_search_for_many_matches_is_interrupted() {
+fn find_all_is_interruptible() {
     let program = Env::kubernetes().variable("x", Type::String).compile("x.findAll('a')").unwrap().program();
     let checks = AtomicUsize::new(0);
     let interrupt = Interrupt::when(move || checks.fetch_add(1, Ordering::Relaxed) == 5);

@@ -53,7 +53,7 @@ fn true_expressions() {
 
 /// Lazy values are evaluated in the scope in which they were bound, however late that happens.
 #[test]
-fn values_have_names() {
+fn bindings_are_lexically_scoped() {
     let env = Env::kubernetes().bindings();
     // If all of these were lazy, their combined depth would exceed the limit.
     let mut chain = "b60 == 1201".to_owned();
@@ -105,9 +105,9 @@ fn variables_objects_and_json() {
     ] {
         assert!(matches!(eval_with(&env, expression, &variables), Ok(Value::Bool(true))), "{expression}");
     }
-    let made =
+    let constructed =
         eval_with(&env, "{'name': object.metadata.name, 'list': dyn([dyn(1), dyn(2.5), dyn(null)])}", &variables);
-    assert_eq!(to_json(&made.unwrap()).unwrap(), json!({"name": "web", "list": [1, 2.5, null]}));
+    assert_eq!(to_json(&constructed.unwrap()).unwrap(), json!({"name": "web", "list": [1, 2.5, null]}));
 }
 
 /// Constructed objects have the fields of their type.
@@ -118,7 +118,7 @@ fn objects_are_constructed_by_type_name() {
         (name == "JSONPatch").then(|| ObjectType { name: name.into(), fields, open: false }.into())
     }
     let env = Env::kubernetes().objects(find);
-    let made = eval_with(&env, "JSONPatch{op: 'add', value: {'a': 1}}", &[]).unwrap();
-    assert_eq!(to_json(&made).unwrap(), json!({"op": "add", "value": {"a": 1}}));
+    let constructed = eval_with(&env, "JSONPatch{op: 'add', value: {'a': 1}}", &[]).unwrap();
+    assert_eq!(to_json(&constructed).unwrap(), json!({"op": "add", "value": {"a": 1}}));
     assert!(eval_with(&env, "JSONPatch{nope: 1}", &[]).unwrap_err().contains("undefined field 'nope'"));
 }

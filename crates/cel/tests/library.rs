@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use trireme_cel::authorizer::{self, Answer, Authorizer, Question};
+use trireme_cel::authorizer::{self, AccessDecision, AccessRequest, Authorizer};
 use trireme_cel::{Env, Meter, Value, limit};
 
 use crate::{eval, eval_with};
@@ -10,8 +10,11 @@ use crate::{eval, eval_with};
 /// Each expression must be true.
 #[test]
 fn function_results() {
-    for expression in
-        TRUE.iter().flat_map(|expressions| expressions.lines()).map(str::trim).filter(|line| !line.is_empty())
+    for expression in TRUE_EXPRESSIONS
+        .iter()
+        .flat_map(|expressions| expressions.lines())
+        .map(str::trim)
+        .filter(|line| !line.is_empty())
     {
         match eval(expression) {
             Ok(Value::Bool(true)) => {}
@@ -20,7 +23,7 @@ fn function_results() {
     }
 }
 
-const TRUE: [&str; 6] = [
+const TRUE_EXPRESSIONS: [&str; 6] = [
     r#"
     'tacocat'.charAt(3) == 'o' && 'tacocat'.charAt(7) == '' && '©αT'.charAt(1) == 'α'
     'tacocat'.indexOf('') == 0 && 'tacocat'.indexOf('none') == -1 && 'tacocat'.indexOf('at', 3) == 5
@@ -106,7 +109,7 @@ const TRUE: [&str; 6] = [
 ];
 
 #[test]
-fn what_functions_refuse() {
+fn function_errors() {
     for (expression, error) in [
         ("'tacocat'.charAt(30) == ''", "index out of range: 30"),
         ("'tacocat'.indexOf('', -1) == 0", "index out of range: -1"),
@@ -176,8 +179,8 @@ fn formats_are_checked() {
 struct FakeAuthorizer;
 
 impl Authorizer for FakeAuthorizer {
-    fn authorize(&self, question: &Question) -> Answer {
-        Answer { allowed: question.verb != "delete", reason: format!("{question:?}"), error: None }
+    fn authorize(&self, request: &AccessRequest) -> AccessDecision {
+        AccessDecision { allowed: request.verb != "delete", reason: format!("{request:?}"), error: None }
     }
 }
 
@@ -212,7 +215,7 @@ fn authorizer_checks() {
 #[test]
 fn function_costs() {
     let (env, variables) = authorizer_env();
-    for (expression, most, spent) in [
+    for (expression, max_estimate, actual_cost) in [
         ("[1, 2, 3, 4, 5].sum()", 15, 15 - 10),
         ("['012345678901', '012345678901', '012345678901', '012345678901', '012345678901'].max()", 25, 15 - 10),
         ("[1, 2, 3, 4, 5].indexOf(3)", 15, 15 - 10),
@@ -257,6 +260,6 @@ fn function_costs() {
         let compiled = env.compile(expression).unwrap_or_else(|error| panic!("{error}"));
         let mut meter = Meter::new(limit::CALL);
         compiled.program().evaluate(&variables, &mut meter).unwrap_or_else(|error| panic!("{expression}: {error}"));
-        assert_eq!((compiled.cost(&()).max, meter.spent()), (most, spent), "{expression}");
+        assert_eq!((compiled.cost(&()).max, meter.spent()), (max_estimate, actual_cost), "{expression}");
     }
 }

@@ -7,23 +7,23 @@ const FIRST_TOKENS: &str =
 
 /// An expression's issues, without the source snippets.
 fn issues(env: &Env, expression: &str) -> Vec<String> {
-    let Err(Error::Compile(issues)) = env.compile(expression) else { panic!("{expression} is good") };
+    let Err(Error::Compile(issues)) = env.compile(expression) else { panic!("{expression} should not compile") };
     let text = issues.to_string();
     text.lines().filter_map(|line| line.strip_prefix("ERROR: <input>:")).map(str::to_owned).collect()
 }
 
 #[test]
-fn grammar() {
-    let none = Env::kubernetes();
+fn syntax_errors() {
+    let env = Env::kubernetes();
     let mismatched =
-        |at: &str, what: &str| format!("{at}: Syntax error: mismatched input '{what}' expecting {FIRST_TOKENS}");
+        |at: &str, input: &str| format!("{at}: Syntax error: mismatched input '{input}' expecting {FIRST_TOKENS}");
     let extraneous =
-        |at: &str, what: &str| format!("{at}: Syntax error: extraneous input '{what}' expecting {FIRST_TOKENS}");
-    let only = |text: &str| vec![text.to_owned()];
+        |at: &str, input: &str| format!("{at}: Syntax error: extraneous input '{input}' expecting {FIRST_TOKENS}");
+    let single = |text: &str| vec![text.to_owned()];
     for (expression, expected) in [
         ("", vec![mismatched("1:0", "<EOF>")]),
-        ("10.0.0.1", only("1:5: Syntax error: mismatched input '.0' expecting <EOF>")),
-        ("a b", only("1:3: Syntax error: extraneous input 'b' expecting <EOF>")),
+        ("10.0.0.1", single("1:5: Syntax error: mismatched input '.0' expecting <EOF>")),
+        ("a b", single("1:3: Syntax error: extraneous input 'b' expecting <EOF>")),
         ("*a", vec![extraneous("1:1", "*")]),
         ("in", vec![mismatched("1:1", "in"), mismatched("1:3", "<EOF>")]),
         ("1 + +", vec![mismatched("1:5", "+"), mismatched("1:6", "<EOF>")]),
@@ -35,26 +35,26 @@ fn grammar() {
                 "1:5: Syntax error: extraneous input 'b' expecting <EOF>".to_owned(),
             ],
         ),
-        ("1 + 2\n3 +", only("2:1: Syntax error: mismatched input '3' expecting <EOF>")),
-        ("0xFFFFFFFFFFFFFFFFF", only("1:1: invalid int literal")),
-        ("0xFFFFFFFFFFFFFFFFFu", only("1:1: invalid uint literal")),
-        ("1.99e90000009", only("1:1: invalid double literal")),
-        ("while", only("1:1: reserved identifier: while")),
-        ("has(m)", only("1:5: invalid argument to has() macro")),
-        ("m.filter(a.b, false)", only("1:11: argument is not an identifier")),
-        ("m.map(__result__, __result__)", only("1:7: iteration variable overwrites accumulator variable")),
-        ("1.all(2, 3)", only("1:7: argument must be a simple name")),
-        ("self.true == 1", only("1:6: Syntax error: mismatched input 'true' expecting IDENTIFIER")),
-        ("{\"a\": 1}.\"a\"", only("1:10: Syntax error: no viable alternative at input '.\"a\"'")),
-        ("{a}", only("1:3: Syntax error: mismatched input '}' expecting ':'")),
-        ("'\\udead' == '\\ufffd'", only("1:1: invalid unicode code point")),
+        ("1 + 2\n3 +", single("2:1: Syntax error: mismatched input '3' expecting <EOF>")),
+        ("0xFFFFFFFFFFFFFFFFF", single("1:1: invalid int literal")),
+        ("0xFFFFFFFFFFFFFFFFFu", single("1:1: invalid uint literal")),
+        ("1.99e90000009", single("1:1: invalid double literal")),
+        ("while", single("1:1: reserved identifier: while")),
+        ("has(m)", single("1:5: invalid argument to has() macro")),
+        ("m.filter(a.b, false)", single("1:11: argument is not an identifier")),
+        ("m.map(__result__, __result__)", single("1:7: iteration variable overwrites accumulator variable")),
+        ("1.all(2, 3)", single("1:7: argument must be a simple name")),
+        ("self.true == 1", single("1:6: Syntax error: mismatched input 'true' expecting IDENTIFIER")),
+        ("{\"a\": 1}.\"a\"", single("1:10: Syntax error: no viable alternative at input '.\"a\"'")),
+        ("{a}", single("1:3: Syntax error: mismatched input '}' expecting ':'")),
+        ("'\\udead' == '\\ufffd'", single("1:1: invalid unicode code point")),
     ] {
-        assert_eq!(issues(&none, expression), expected, "{expression}");
+        assert_eq!(issues(&env, expression), expected, "{expression}");
     }
 }
 
 #[test]
-fn types() {
+fn type_errors() {
     let spec = ObjectType { name: "object".into(), fields: [("count".into(), Type::Int)].into(), open: false };
     let env = Env::kubernetes().variable("self", Type::String).variable("x", Type::Object(spec.into()));
     for (expression, expected) in [
@@ -103,25 +103,22 @@ fn literal_patterns_are_compiled_early() {
     for expression in
         ["self.find(')') == ''", "self.findAll(')') == []", "self.findAll(')', 1) == []", "matches(self, ')')"]
     {
-        let error_of = env.compile(expression).unwrap_err().refusal();
-        assert!(
-            error_of.starts_with("program instantiation failed: error parsing regexp: "),
-            "{expression}: {error_of}"
-        );
+        let message = env.compile(expression).unwrap_err().rejection_message();
+        assert!(message.starts_with("program instantiation failed: error parsing regexp: "), "{expression}: {message}");
     }
     assert!(env.compile("self.find(self + ')') == ''").is_ok());
-    assert!(env.compile("a").unwrap_err().refusal().starts_with("compilation failed: ERROR: "));
+    assert!(env.compile("a").unwrap_err().rejection_message().starts_with("compilation failed: ERROR: "));
 }
 
 /// The position is marked, with wide markers under wide characters.
 #[test]
 fn errors_show_their_position() {
-    let shown = |expression: &str| Env::kubernetes().compile(expression).unwrap_err().to_string();
+    let render = |expression: &str| Env::kubernetes().compile(expression).unwrap_err().to_string();
     assert_eq!(
-        shown("a/b").lines().take(3).collect::<Vec<_>>(),
+        render("a/b").lines().take(3).collect::<Vec<_>>(),
         ["ERROR: <input>:1:1: undeclared reference to 'a' (in container '')", " | a/b", " | ^"]
     );
-    assert!(shown("'é' + x").ends_with(" | 'é' + x\n | .．....^"));
+    assert!(render("'é' + x").ends_with(" | 'é' + x\n | .．....^"));
 }
 
 /// No input overflows the parser's stack.
@@ -151,11 +148,11 @@ fn deep_nesting_is_rejected() {
 fn types_do_not_double() {
     let bound = "[1]".to_owned() + &".map(a, {a: a})".repeat(60);
     // The element type of `e0` is known only once that of `e40` is.
-    let mut open = "true".to_owned();
+    let mut uninferred = "true".to_owned();
     for i in (1..=40).rev() {
-        open = format!("[[]].all(e{i}, e{} == e{i}.map(x, {{x: x}}) && {open})", i - 1);
+        uninferred = format!("[[]].all(e{i}, e{} == e{i}.map(x, {{x: x}}) && {uninferred})", i - 1);
     }
-    for expression in [bound, format!("[[]].all(e0, {open})")] {
+    for expression in [bound, format!("[[]].all(e0, {uninferred})")] {
         let compiled = Env::kubernetes().compile(&expression);
         assert!(compiled.is_ok(), "{}", compiled.unwrap_err());
     }
@@ -166,8 +163,8 @@ fn types_do_not_double() {
 fn large_types_stay_shared() {
     let repeated = |list: &str| {
         let deep = list.to_owned() + &".map(a, [a])".repeat(100);
-        let (many, twice) = (["x"; 100].join(", "), ".optMap(v, v)".repeat(10));
-        format!("cel.bind(x, {deep}, optional.of([{many}]){twice}.hasValue())")
+        let (copies, duplicators) = (["x"; 100].join(", "), ".optMap(v, v)".repeat(10));
+        format!("cel.bind(x, {deep}, optional.of([{copies}]){duplicators}.hasValue())")
     };
     let env = Env::kubernetes().bindings();
     assert!(env.compile(&repeated("[1]")).is_ok());

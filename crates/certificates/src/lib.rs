@@ -1,7 +1,7 @@
 //! Obtains certificates from the cluster's signers, and renews them before they expire.
 //!
-//! A [`Certificate`] is one PEM file with the chain and its key. The file is the only state. It is replaced atomically, with a
-//! new key each time, and servers and clients reload it, so a renewal restarts nothing.
+//! A [`Certificate`] is one PEM file with the chain and its key. The file is the only state. It is replaced atomically,
+//! with a new key each time, and servers and clients reload it, so a renewal restarts nothing.
 
 mod request;
 mod validity;
@@ -19,8 +19,8 @@ use self::validity::Validity;
 
 /// The longest sleep between checks of the clock, which also advances while a machine is suspended.
 const CHECK_INTERVAL: Duration = Duration::from_secs(600);
-const FIRST_RETRY: Duration = Duration::from_secs(2);
-const LONGEST_RETRY: Duration = Duration::from_secs(120);
+const INITIAL_BACKOFF: Duration = Duration::from_secs(2);
+const MAX_BACKOFF: Duration = Duration::from_secs(120);
 /// How long a renewal waits for approval before it submits a new request, as in Kubernetes.
 const APPROVAL_TIMEOUT: Duration = Duration::from_secs(900);
 
@@ -80,7 +80,7 @@ impl Certificate {
 
     /// Obtains a certificate whenever the current one is invalid or has used 70 to 90 % of its lifetime. Never returns.
     pub async fn keep_renewed(self, client: Client) {
-        let mut backoff = Backoff::new(FIRST_RETRY, LONGEST_RETRY);
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         // Spreads the renewals of nodes that joined together.
         let fraction = rand::random_range(0.7..0.9);
         loop {
@@ -96,7 +96,7 @@ impl Certificate {
                 Err(error) => tracing::warn!(%file, %error, "failed to renew certificate"),
             }
             // Also after a success: with a wrong clock, every new certificate is due at once.
-            tokio::time::sleep(backoff.wait()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -117,7 +117,8 @@ impl Certificate {
         write().map_err(|source| Error::Write { path: self.file.clone(), source })
     }
 
-    /// Writes a self-signed certificate unless the file exists, so that a server can start before its request is approved.
+    /// Writes a self-signed certificate unless the file exists, so that a server can start before its request is
+    /// approved.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -130,7 +131,7 @@ impl Certificate {
     }
 
     fn validity(&self) -> Option<Validity> {
-        Validity::of(&std::fs::read(&self.file).ok()?, &self.identity)
+        Validity::parse(&std::fs::read(&self.file).ok()?, &self.identity)
     }
 }
 
@@ -146,11 +147,11 @@ mod tests {
     fn only_a_certificate_for_the_same_subject_and_names_is_valid() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("node/server.pem");
-        let at = |node: &str, address: &str| Certificate {
+        let certificate_for = |node: &str, address: &str| Certificate {
             identity: Identity::kubelet_server(node, &[address.to_owned()]),
             file: file.clone(),
         };
-        let certificate = at("n1", "192.0.2.1");
+        let certificate = certificate_for("n1", "192.0.2.1");
         assert!(!certificate.is_valid(), "missing");
         certificate.ensure_placeholder().unwrap();
         assert!(!certificate.is_valid(), "self-signed");
@@ -160,7 +161,7 @@ mod tests {
         certificate.store(&std::fs::read(pair.cert).unwrap(), &std::fs::read(pair.key).unwrap()).unwrap();
         certificate.ensure_placeholder().unwrap();
         assert!(certificate.is_valid());
-        assert!(!at("n1", "192.0.2.2").is_valid(), "the node has moved");
-        assert!(!at("n2", "192.0.2.1").is_valid(), "the node was renamed");
+        assert!(!certificate_for("n1", "192.0.2.2").is_valid(), "the node has moved");
+        assert!(!certificate_for("n2", "192.0.2.1").is_valid(), "the node was renamed");
     }
 }

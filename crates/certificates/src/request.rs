@@ -26,7 +26,7 @@ pub(crate) async fn submit(
     let deadline = Instant::now() + timeout;
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
     loop {
-        tokio::time::sleep(backoff.wait()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
         match api.get_opt(&name).await {
             Ok(None) => return Err(not_issued("was deleted".to_owned())),
             Ok(Some(request)) => {

@@ -16,18 +16,18 @@ pub(crate) struct Validity {
 
 impl Validity {
     /// The validity of the first certificate in `pem`, if it has the identity's common name and addresses.
-    pub(crate) fn of(pem: &[u8], identity: &Identity) -> Option<Self> {
+    pub(crate) fn parse(pem: &[u8], identity: &Identity) -> Option<Self> {
         let (_, block) = x509_parser::pem::parse_x509_pem(pem).ok()?;
         let certificate = block.parse_x509().ok()?;
         let common_name = certificate.subject().iter_common_name().last()?.as_str().ok()?;
         let extension = certificate.subject_alternative_name().ok()?;
         let names = extension.map_or(&[][..], |extension| &extension.value.general_names);
-        let has = |address: &String| match address.parse() {
+        let has_address = |address: &String| match address.parse() {
             Ok(IpAddr::V4(ip)) => names.contains(&GeneralName::IPAddress(&ip.octets())),
             Ok(IpAddr::V6(ip)) => names.contains(&GeneralName::IPAddress(&ip.octets())),
             Err(_) => names.contains(&GeneralName::DNSName(address)),
         };
-        if common_name != identity.common_name || !identity.addresses.iter().all(has) {
+        if common_name != identity.common_name || !identity.addresses.iter().all(has_address) {
             return None;
         }
         let validity = certificate.validity();
@@ -37,8 +37,8 @@ impl Validity {
         })
     }
 
-    /// The time at which `fraction` of the lifetime has passed. Backdating does not count, or a short-lived certificate would
-    /// be due as soon as it is issued.
+    /// The time at which `fraction` of the lifetime has passed. Backdating does not count, or a short-lived certificate
+    /// would be due as soon as it is issued.
     pub(crate) fn renewal_time(&self, fraction: f64) -> Timestamp {
         let total = self.not_after.duration_since(self.not_before);
         let lifetime = if total > BACKDATE { total - BACKDATE } else { total };

@@ -14,20 +14,20 @@ use crate::context::{self, Effect, Write};
 use crate::decode::decode;
 use crate::error::Error;
 use crate::key::ObjectKey;
-use crate::object::{ApiResource, DynObject, Known, MetaObject, Object};
+use crate::object::{ApiResource, DynObject, MetaObject, Object, TypedResource};
 use crate::params::{DeleteParams, ListParams, Patch, PatchParams, PostParams};
 use crate::transport::Request;
 
 impl Client {
     /// The API of a kind, across the cluster.
     #[must_use]
-    pub fn api<K: Known>(&self) -> Api<K> {
+    pub fn api<K: TypedResource>(&self) -> Api<K> {
         Api::new(self.clone(), K::resource(), String::new())
     }
 
     /// The API of a kind in one namespace.
     #[must_use]
-    pub fn namespaced<K: Known>(&self, namespace: impl Into<String>) -> Api<K> {
+    pub fn namespaced<K: TypedResource>(&self, namespace: impl Into<String>) -> Api<K> {
         Api::new(self.clone(), K::resource(), namespace.into())
     }
 
@@ -94,9 +94,9 @@ impl<K: Object> Api<K> {
     }
 
     async fn send<T: DeserializeOwned>(&self, request: Request) -> Result<T, Error> {
-        let what = self.resource.kind.clone();
+        let kind = self.resource.kind.clone();
         let response = self.client.request(request).await?;
-        decode(&what, &response.body)
+        decode(&kind, &response.body)
     }
 
     /// Reads an object.
@@ -126,13 +126,13 @@ impl<K: Object> Api<K> {
     pub async fn list(&self, params: &ListParams) -> Result<List<K>, Error> {
         let mut request = self.request("list", "");
         request.options = options(params)?;
-        let listed = self.client.list(&request).await?;
-        let mut items = Vec::with_capacity(listed.items.len());
-        for item in &listed.items {
+        let list = self.client.list(&request).await?;
+        let mut items = Vec::with_capacity(list.items.len());
+        for item in &list.items {
             items.push(decode(&self.resource.kind, &item.object)?);
         }
-        let continue_token = Some(listed.continue_token).filter(|t| !t.is_empty());
-        Ok(List { items, revision: listed.revision, continue_token })
+        let continue_token = Some(list.continue_token).filter(|t| !t.is_empty());
+        Ok(List { items, revision: list.revision, continue_token })
     }
 
     /// Creates an object. One without a name needs `generateName`.
@@ -152,13 +152,13 @@ impl<K: Object> Api<K> {
     ///
     /// # Errors
     /// The request was rejected, or the server failed and created nothing.
-    pub async fn create_certainly(&self, object: &K) -> Result<K, Error> {
+    pub async fn create_with_retry(&self, object: &K) -> Result<K, Error> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
-        let mut unknown = false;
+        let mut maybe_created = false;
         loop {
             let error = match self.create(&PostParams::default(), object).await {
-                Err(error) if error.is_outcome_unknown() || unknown && error.is_already_exists() => error,
-                known => return known,
+                Err(error) if error.is_outcome_unknown() || maybe_created && error.is_already_exists() => error,
+                result => return result,
             };
             if !error.is_unanswered() {
                 match self.find_created(object).await {
@@ -167,8 +167,8 @@ impl<K: Object> Api<K> {
                     Err(_) => {}
                 }
             }
-            unknown = true;
-            tokio::time::sleep(backoff.wait()).await;
+            maybe_created = true;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -180,7 +180,7 @@ impl<K: Object> Api<K> {
         let created = found.items.into_iter().find(|found| found.meta().name.as_deref() == Some(name));
         if let Some(created) = &created {
             let (resource, effect) = (self.resource.clone(), Effect::Revision(created.revision()));
-            context::note(Write { resource, key: ObjectKey::new(&self.namespace, name), effect });
+            context::record_write(Write { resource, key: ObjectKey::new(&self.namespace, name), effect });
         }
         Ok(created)
     }
@@ -307,8 +307,8 @@ impl<K: Object> Api<K> {
     /// Encodes the object with `apiVersion` and `kind`, which dynamic and metadata-only list items may lack.
     fn encode(&self, object: &K) -> Result<Bytes, Error> {
         let body = to_bytes(object)?;
-        let begin = format!(r#"{{"apiVersion":"{}","kind":"{}""#, self.resource.api_version(), self.resource.kind);
-        if body.starts_with(begin.as_bytes()) {
+        let prefix = format!(r#"{{"apiVersion":"{}","kind":"{}""#, self.resource.api_version(), self.resource.kind);
+        if body.starts_with(prefix.as_bytes()) {
             return Ok(body);
         }
         let mut value: Value = decode(&self.resource.kind, &body)?;
@@ -326,4 +326,14 @@ fn options(params: &impl Serialize) -> Result<Value, Error> {
 
 fn to_bytes(value: &impl Serialize) -> Result<Bytes, Error> {
     trireme_codecs::encode(value).map(Bytes::from).map_err(|e| Error::encode("body", e))
+}
+
+// === Deprecated aliases ===
+
+impl<K: Object> Api<K> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `create_with_retry`")]
+    pub async fn create_certainly(&self, object: &K) -> Result<K, Error> {
+        self.create_with_retry(object).await
+    }
 }

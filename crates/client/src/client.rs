@@ -23,7 +23,7 @@ use crate::object::{ApiResource, MetaObject, Object};
 use crate::token::Bearer;
 use crate::transport::grpc::Grpc;
 use crate::transport::rest::Rest;
-use crate::transport::{Answer, Listed, Request, Transport, WatchStream};
+use crate::transport::{ListResponse, Request, Response, Transport, WatchStream};
 
 /// A component's client of its API server.
 #[derive(Debug, Clone)]
@@ -74,9 +74,9 @@ impl Client {
 
     fn transport(&self, resource: &ApiResource) -> &dyn Transport {
         // This runs for every call and the set is almost always empty, so it avoids cloning a key.
-        let is_another = |(group, version): &(String, String)| *group != resource.group || *version != resource.version;
+        let differs = |(group, version): &(String, String)| *group != resource.group || *version != resource.version;
         match &self.inner.grpc {
-            Some(grpc) if self.inner.aggregated.read().iter().all(is_another) => grpc,
+            Some(grpc) if self.inner.aggregated.read().iter().all(differs) => grpc,
             _ => &self.inner.rest,
         }
     }
@@ -131,7 +131,7 @@ impl Client {
                 tracing::info!(%error, "waiting for the API server");
                 logged = true;
             }
-            tokio::time::sleep(backoff.wait()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -139,13 +139,13 @@ impl Client {
     ///
     /// # Errors
     /// The request failed or was rejected.
-    pub async fn request(&self, mut request: Request) -> Result<Answer, Error> {
+    pub async fn request(&self, mut request: Request) -> Result<Response, Error> {
         request.fence = request.fence.or_else(context::current_fence);
         self.throttle().await;
         if request.writes() {
-            context::check_hold()?;
+            context::check_lease()?;
         }
-        let (span, trace) = open_span(&request);
+        let (span, trace) = start_span(&request);
         let mut result = self.transport(&request.resource).call(&request, trace).instrument(span.clone()).await;
         if self.detect_aggregated(&request.resource, &result) {
             result = self.inner.rest.call(&request, trace).instrument(span.clone()).await;
@@ -162,7 +162,7 @@ impl Client {
             Err(error) => {
                 record_error(&span, error);
                 if let Some(bearer) = self.inner.bearer.as_ref().filter(|_| error.code() == Some(401)) {
-                    bearer.refused().await;
+                    bearer.invalidate().await;
                 }
             }
         }
@@ -170,13 +170,13 @@ impl Client {
     }
 
     /// The warnings that are logged.
-    fn warnings_to_log<'a>(&self, response: &'a Answer) -> &'a [String] {
+    fn warnings_to_log<'a>(&self, response: &'a Response) -> &'a [String] {
         if self.inner.config.warnings { &response.warnings } else { &[] }
     }
 
-    pub(crate) async fn list(&self, request: &Request) -> Result<Listed, Error> {
+    pub(crate) async fn list(&self, request: &Request) -> Result<ListResponse, Error> {
         self.throttle().await;
-        let (span, trace) = open_span(request);
+        let (span, trace) = start_span(request);
         let mut result = self.transport(&request.resource).list(request, trace).instrument(span.clone()).await;
         if self.detect_aggregated(&request.resource, &result) {
             result = self.inner.rest.list(request, trace).instrument(span.clone()).await;
@@ -205,7 +205,7 @@ fn group_version(resource: &ApiResource) -> (String, String) {
 }
 
 /// A call within a span gets a client span. Heartbeats and calls outside any span are not traced.
-fn open_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
+fn start_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
     let parent = match trireme_telemetry::current() {
         _ if context::is_untraced() => return (tracing::Span::none(), None),
         Some(_) => Parent::Current,
@@ -231,7 +231,7 @@ fn open_span(request: &Request) -> (tracing::Span, Option<TraceParent>) {
         .attribute(NAMESPACE, request.namespace.clone())
         .attribute(OBJECT, request.name.clone())
         .start();
-    let trace = Hop::Apiserver.carry(span.trace_parent());
+    let trace = Hop::Apiserver.propagate(span.trace_parent());
     (span, trace)
 }
 
@@ -243,7 +243,7 @@ fn record_error(span: &tracing::Span, error: &Error) {
     span.fail(error.to_string());
 }
 
-fn record_write(request: &Request, response: &Answer) {
+fn record_write(request: &Request, response: &Response) {
     let name = match request.name.as_str() {
         // A created object's name is only in the response.
         "" => deep::from_slice::<MetaObject>(&response.body).unwrap_or_default().meta().name.clone(),
@@ -259,7 +259,11 @@ fn record_write(request: &Request, response: &Answer) {
     } else {
         return;
     };
-    context::note(Write { resource: request.resource.clone(), key: ObjectKey::new(&request.namespace, name), effect });
+    context::record_write(Write {
+        resource: request.resource.clone(),
+        key: ObjectKey::new(&request.namespace, name),
+        effect,
+    });
 }
 
 #[cfg(test)]
@@ -275,7 +279,7 @@ mod tests {
             for (subresource, revision) in [("", 4), ("status", 5), ("finalize", 6), ("token", 0)] {
                 let mut request = Request::new("update", &namespaces, "", "a");
                 subresource.clone_into(&mut request.subresource);
-                record_write(&request, &Answer { revision, ..Answer::default() });
+                record_write(&request, &Response { revision, ..Response::default() });
             }
         };
         let ((), writes) = context::scoped(None, None, false, written).await;
@@ -288,7 +292,7 @@ mod tests {
     #[tokio::test]
     async fn warnings_are_logged_unless_disabled() {
         let config = Config::parse(KUBECONFIG.as_bytes(), std::path::Path::new("/"), None).unwrap();
-        let response = Answer { warnings: vec!["v1 Endpoints is deprecated".to_owned()], ..Answer::default() };
+        let response = Response { warnings: vec!["v1 Endpoints is deprecated".to_owned()], ..Response::default() };
         assert_eq!(Client::new(config.clone()).unwrap().warnings_to_log(&response).len(), 1);
         let quiet = Client::new(config.without_warnings()).unwrap();
         assert!(quiet.warnings_to_log(&response).is_empty());

@@ -37,8 +37,8 @@ impl Clock {
         match self.anchor {
             None => Timestamp::now(),
             Some((start, wall)) => {
-                let passed = jiff::SignedDuration::try_from(start.elapsed()).unwrap_or_default();
-                wall.checked_add(passed).unwrap_or(wall)
+                let elapsed = jiff::SignedDuration::try_from(start.elapsed()).unwrap_or_default();
+                wall.checked_add(elapsed).unwrap_or(wall)
             }
         }
     }
@@ -50,7 +50,7 @@ impl Clock {
         Timestamp::from_second(now.as_second()).unwrap_or(now)
     }
 
-    /// Waits.
+    /// Sleeps for `duration`.
     pub async fn sleep(&self, duration: Duration) {
         tokio::time::sleep(duration).await;
     }

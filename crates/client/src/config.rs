@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use trireme_service::kubeconfig::{File, User, either};
+use trireme_service::kubeconfig::{File, User, load_data_or_file};
 use url::Url;
 
 use crate::error::Error;
@@ -16,7 +16,8 @@ pub struct ClientArgs {
     /// Address of the API server; overrides the kubeconfig.
     #[arg(long, value_name = "URL")]
     pub master: Option<String>,
-    /// Comma-separated gRPC endpoints of the API server, such as https://10.0.0.1:6444. Without them, the REST API is used.
+    /// Comma-separated gRPC endpoints of the API server, such as https://10.0.0.1:6444. Without them, the REST API is
+    /// used.
     #[arg(long, value_name = "URL")]
     pub resources_endpoint: Option<String>,
     /// Requests per second to the API server. Unset or negative: no client-side limit.
@@ -35,7 +36,7 @@ pub struct ClientArgs {
 pub enum Token {
     /// A fixed token.
     Fixed(String),
-    /// In a file that is read again when it is a minute old.
+    /// A file that is reread once the cached token is a minute old.
     File(PathBuf),
 }
 
@@ -93,7 +94,7 @@ impl std::fmt::Debug for Config {
     }
 }
 
-const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+const SERVICE_ACCOUNT_DIR: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 impl Config {
     /// Builds the configuration from flags. `component` starts the user agent, as in "kube-scheduler".
@@ -133,54 +134,53 @@ impl Config {
     pub(crate) fn parse(text: &[u8], base: &Path, resources_endpoint: Option<String>) -> Result<Self, Error> {
         let File { clusters, users, contexts, current_context } = File::parse(text).map_err(Error::Config)?;
         let missing = |list: &str, name: &str| Error::Config(format!("{list} has no {name:?}"));
-        let context = contexts.into_iter().find(|named| named.name == current_context);
+        let context = contexts.into_iter().find(|entry| entry.name == current_context);
         let context = context.ok_or_else(|| missing("contexts", &current_context))?.context;
-        let cluster = clusters.into_iter().find(|named| named.name == context.cluster);
+        let cluster = clusters.into_iter().find(|entry| entry.name == context.cluster);
         let cluster = cluster.ok_or_else(|| missing("clusters", &context.cluster))?.cluster;
         let user = match context.user.as_str() {
             "" => User::default(),
-            name => users.into_iter().find(|named| named.name == name).ok_or_else(|| missing("users", name))?.user,
+            name => users.into_iter().find(|entry| entry.name == name).ok_or_else(|| missing("users", name))?.user,
         };
-        let wanted = [
+        let auth_kinds = [
             ("as", user.impersonated.is_some()),
             ("exec", user.exec.is_some()),
             ("auth-provider", user.auth_provider.is_some()),
             ("username", !user.username.is_empty()),
         ];
-        if let Some((unsupported, _)) = wanted.into_iter().find(|(_, is_wanted)| *is_wanted) {
+        if let Some((unsupported, _)) = auth_kinds.into_iter().find(|(_, is_set)| *is_set) {
             return Err(Error::Config(format!(
                 "users of kind {unsupported} are not supported: use a client certificate or a token"
             )));
         }
-        let given = |what: &str, data: &str, file: &str| {
-            either(data, file, base).map_err(|reason| Error::Config(format!("{what}: {reason}")))
+        let load = |field: &str, data: &str, file: &str| {
+            load_data_or_file(data, file, base).map_err(|reason| Error::Config(format!("{field}: {reason}")))
         };
-        let certificate = given("client-certificate", &user.client_certificate_data, &user.client_certificate)?;
-        let key = given("client-key", &user.client_key_data, &user.client_key)?;
+        let certificate = load("client-certificate", &user.client_certificate_data, &user.client_certificate)?;
+        let key = load("client-key", &user.client_key_data, &user.client_key)?;
         let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
-            _ => return Err(Error::Config("a client certificate needs its key, and the other way round".into())),
+            _ => return Err(Error::Config("a client certificate and its key must be specified together".into())),
         };
         let is_inline = !user.client_certificate_data.is_empty() || !user.client_key_data.is_empty();
         let identity_files = (identity.is_some() && !is_inline)
             .then(|| (base.join(&user.client_certificate), base.join(&user.client_key)));
-        let token = match filled(user.token_file) {
+        let token = match non_empty(user.token_file) {
             Some(file) => Some(Token::File(base.join(file))),
-            None => filled(user.token).map(Token::Fixed),
+            None => non_empty(user.token).map(Token::Fixed),
         };
-        let authority =
-            given("certificate-authority", &cluster.certificate_authority_data, &cluster.certificate_authority)?;
+        let ca = load("certificate-authority", &cluster.certificate_authority_data, &cluster.certificate_authority)?;
         Ok(Self {
             resources_endpoint,
-            certificate_authority: authority,
+            certificate_authority: ca,
             identity,
             identity_files,
             token,
-            tls_server_name: filled(cluster.tls_server_name),
+            tls_server_name: non_empty(cluster.tls_server_name),
             insecure_skip_tls_verify: cluster.insecure_skip_tls_verify,
-            namespace: filled(context.namespace),
-            ..Self::for_server(filled(cluster.server).as_deref().unwrap_or("http://localhost:8080"))?
+            namespace: non_empty(context.namespace),
+            ..Self::for_server(non_empty(cluster.server).as_deref().unwrap_or("http://localhost:8080"))?
         })
     }
 
@@ -217,7 +217,7 @@ impl Config {
             return Err(Error::Config("no --kubeconfig given and not running in a Pod".into()));
         };
         let host = if host.contains(':') { format!("[{host}]") } else { host };
-        let directory = Path::new(SERVICE_ACCOUNT);
+        let directory = Path::new(SERVICE_ACCOUNT_DIR);
         let namespace = read(&directory.join("namespace")).ok().and_then(|n| String::from_utf8(n).ok());
         Ok(Self {
             certificate_authority: Some(read(&directory.join("ca.crt"))?),
@@ -257,7 +257,7 @@ fn default_user_agent() -> String {
 
 fn parse_url(text: &str) -> Result<Url, Error> {
     let text = if text.contains("://") { text.to_owned() } else { format!("https://{text}") };
-    Url::parse(&text).map_err(|e| Error::Config(format!("{text:?} is not an address: {e}")))
+    Url::parse(&text).map_err(|e| Error::Config(format!("{text:?} is not a valid URL: {e}")))
 }
 
 pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
@@ -265,7 +265,7 @@ pub(crate) fn read(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// `None` for an empty string.
-fn filled(text: String) -> Option<String> {
+fn non_empty(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
@@ -273,7 +273,7 @@ fn filled(text: String) -> Option<String> {
 mod tests {
     use super::*;
 
-    const FILE: &str = r"
+    const KUBECONFIG: &str = r"
 apiVersion: v1
 kind: Config
 current-context: b
@@ -287,8 +287,8 @@ users:
 ";
 
     #[test]
-    fn the_current_context_is_taken() {
-        let config = Config::parse(FILE.as_bytes(), Path::new("/"), None).unwrap();
+    fn uses_the_current_context() {
+        let config = Config::parse(KUBECONFIG.as_bytes(), Path::new("/"), None).unwrap();
         assert_eq!(config.server.as_str(), "https://10.0.0.1:6443/");
         assert_eq!(config.certificate_authority.as_deref(), Some(&b"ca"[..]));
         assert_eq!(config.token, Some(Token::Fixed("secret".into())));
@@ -296,16 +296,16 @@ users:
     }
 
     #[test]
-    fn what_is_missing_is_named() {
-        let broken = FILE.replace("current-context: b", "current-context: a");
+    fn error_names_the_missing_entry() {
+        let broken = KUBECONFIG.replace("current-context: b", "current-context: a");
         let error = Config::parse(broken.as_bytes(), Path::new("/"), None).unwrap_err();
         assert_eq!(error.to_string(), "clusters has no \"x\"");
     }
 
     /// Otherwise a component would act with more rights than it was meant to have.
     #[test]
-    fn impersonation_is_refused_and_not_ignored() {
-        let other = FILE.replace("token: secret", "token: secret, as: bob");
+    fn impersonation_is_rejected_not_ignored() {
+        let other = KUBECONFIG.replace("token: secret", "token: secret, as: bob");
         let error = Config::parse(other.as_bytes(), Path::new("/"), None).unwrap_err();
         assert!(error.to_string().contains("as are not supported"), "{error}");
     }

@@ -1,5 +1,5 @@
-//! The reconciler, key and shard lease that a write carries implicitly. They are task-local, so they apply to everything
-//! that a reconciler awaits in its own task: use `join_all`, not `spawn`.
+//! The reconciler, key and shard lease that a write carries implicitly. They are task-local, so they apply to
+//! everything that a reconciler awaits in its own task: use `join_all`, not `spawn`.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use crate::error::Error;
 pub use crate::fence::Fence;
 use crate::key::ObjectKey;
-use crate::leases::holdings::Hold;
+use crate::leases::holdings::LeaseGuard;
 use crate::object::ApiResource;
 
 /// An acknowledged write, which the informers must see before its key is reconciled again.
@@ -32,7 +32,7 @@ pub(crate) enum Effect {
 #[derive(Debug, Default)]
 struct Scope {
     fence: Option<Fence>,
-    hold: Option<Arc<Hold>>,
+    guard: Option<Arc<LeaseGuard>>,
     untraced: bool,
     quiet: bool,
     writes: Mutex<Vec<Write>>,
@@ -42,15 +42,15 @@ tokio::task_local! {
     static SCOPE: Arc<Scope>;
 }
 
-/// Runs `future` with its calls fenced, and returns its writes. No write is sent once the hold is lost. If it is
+/// Runs `future` with its calls fenced, and returns its writes. No write is sent once the lease is lost. If it is
 /// `quiet`, and so has no span, each write starts its own trace.
 pub(crate) async fn scoped<F: Future>(
     fence: Option<Fence>,
-    hold: Option<Arc<Hold>>,
+    guard: Option<Arc<LeaseGuard>>,
     quiet: bool,
     future: F,
 ) -> (F::Output, Vec<Write>) {
-    let scope = Arc::new(Scope { fence, hold, quiet, ..Scope::default() });
+    let scope = Arc::new(Scope { fence, guard, quiet, ..Scope::default() });
     let output = SCOPE.scope(scope.clone(), future).await;
     let writes = std::mem::take(&mut *scope.writes.lock());
     (output, writes)
@@ -63,8 +63,8 @@ pub async fn fenced<F: Future>(fence: Fence, future: F) -> F::Output {
 
 /// Runs `future` without traces of its calls: for heartbeats.
 pub async fn untraced<F: Future>(future: F) -> F::Output {
-    let (fence, hold) = SCOPE.try_with(|scope| (scope.fence.clone(), scope.hold.clone())).unwrap_or_default();
-    SCOPE.scope(Arc::new(Scope { fence, hold, untraced: true, ..Scope::default() }), future).await
+    let (fence, guard) = SCOPE.try_with(|scope| (scope.fence.clone(), scope.guard.clone())).unwrap_or_default();
+    SCOPE.scope(Arc::new(Scope { fence, guard, untraced: true, ..Scope::default() }), future).await
 }
 
 /// Runs `future` untraced and unfenced, for the client's own requests.
@@ -80,12 +80,12 @@ pub fn current_fence() -> Option<Fence> {
 
 /// Blocks writes after the lease is lost, even if no other worker has it yet. The informers drop the shard's objects,
 /// so a decision might rest on objects that only appear deleted.
-pub(crate) fn check_hold() -> Result<(), Error> {
+pub(crate) fn check_lease() -> Result<(), Error> {
     let lost = SCOPE.try_with(|scope| {
-        let lost = scope.hold.as_ref().is_some_and(|hold| hold.is_lost());
+        let lost = scope.guard.as_ref().is_some_and(|guard| guard.is_lost());
         scope.fence.as_ref().filter(|_| lost).map(|fence| fence.claim.clone())
     });
-    lost.ok().flatten().map_or(Ok(()), |claim| Err(Error::ClaimLost(claim)))
+    lost.ok().flatten().map_or(Ok(()), |lease| Err(Error::ClaimLost(lease)))
 }
 
 pub(crate) fn is_untraced() -> bool {
@@ -96,7 +96,7 @@ pub(crate) fn is_quiet() -> bool {
     SCOPE.try_with(|scope| scope.quiet).unwrap_or(false)
 }
 
-pub(crate) fn note(write: Write) {
+pub(crate) fn record_write(write: Write) {
     let _ = SCOPE.try_with(|scope| scope.writes.lock().push(write));
 }
 
@@ -106,8 +106,8 @@ mod tests {
 
     #[tokio::test]
     async fn detached_requests_are_unfenced() {
-        let (controller, key, claim) = (String::new(), "a/b".to_owned(), "c".to_owned());
-        let fence = Fence { controller, key, shard: 1, epoch: 5, claim };
+        let (controller, key, lease) = (String::new(), "a/b".to_owned(), "c".to_owned());
+        let fence = Fence { controller, key, shard: 1, epoch: 5, claim: lease };
         let seen = fenced(fence.clone(), async {
             let heartbeat = untraced(async { current_fence() }).await;
             (heartbeat, detached(async { current_fence() }).await)

@@ -28,11 +28,14 @@ pub fn requires_attachment(driver: Option<&CSIDriver>) -> bool {
 /// Whether the attach/detach controller allows a node to mount the volume with this [`unique_name`].
 #[must_use]
 pub fn is_attached(node: &Node, volume: &str) -> bool {
-    node.status.iter().flat_map(|status| status.volumes_attached.iter().flatten()).any(|listed| listed.name == volume)
+    node.status
+        .iter()
+        .flat_map(|status| status.volumes_attached.iter().flatten())
+        .any(|attached| attached.name == volume)
 }
 
 /// Whether a node has mounted the volume with this [`unique_name`], or is about to.
 #[must_use]
 pub fn is_in_use(node: &Node, volume: &str) -> bool {
-    node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).any(|listed| listed == volume)
+    node.status.iter().flat_map(|status| status.volumes_in_use.iter().flatten()).any(|name| name == volume)
 }

@@ -11,18 +11,18 @@ const REQUIRED_TIMES: [&str; 2] = ["lastTransitionTime", "lastObservedTime"];
 /// Go's zero time, which the API server turns back into `null`.
 const ZERO_TIME: &str = "0001-01-01T00:00:00.000000Z";
 
-/// Decodes a response body. `what` names the expected content in the error.
+/// Decodes a response body. `expected` names the expected content in the error.
 ///
 /// # Errors
 /// The body is not the JSON of a `T`.
-pub fn decode<T: DeserializeOwned>(what: &str, body: &[u8]) -> Result<T, Error> {
-    let typed = |body: &[u8]| trireme_codecs::decode(deep::deserializer(body));
-    let retry = |error| without_nulls(body).map_or(Err(error), |repaired| typed(&repaired));
-    typed(body).or_else(retry).map_err(|error| Error::decode(what, error))
+pub fn decode<T: DeserializeOwned>(expected: &str, body: &[u8]) -> Result<T, Error> {
+    let parse = |body: &[u8]| trireme_codecs::decode(deep::deserializer(body));
+    let retry = |error| without_nulls(body).map_or(Err(error), |repaired| parse(&repaired));
+    parse(body).or_else(retry).map_err(|error| Error::decode(expected, error))
 }
 
-/// The same document without its `null` members, which Go reads as zero values and k8s-openapi rejects in some places, such as
-/// the values of a map. Required timestamps become the zero time.
+/// The same document without its `null` members, which Go reads as zero values and k8s-openapi rejects in some places,
+/// such as the values of a map. Required timestamps become the zero time.
 fn without_nulls(body: &[u8]) -> Option<Vec<u8>> {
     let mut document: Value = deep::from_slice(body).ok()?;
     replace_nulls(&mut document);

@@ -9,7 +9,7 @@ use k8s_openapi::api::authorization::v1::{
 };
 use k8s_openapi::api::core::v1::ConfigMap;
 use trireme_service::ServingArgs;
-use trireme_service::access::{Answer, Caller, Guard, Reviews, Wish};
+use trireme_service::access::{Caller, Guard, RequestAttributes, ReviewFuture, Reviews};
 
 use crate::client::Client;
 use crate::config::Config;
@@ -20,7 +20,7 @@ use crate::tasks::Tasks;
 
 /// Where the API server publishes the CAs for client certificates.
 const NAMESPACE: &str = "kube-system";
-const PUBLISHED: &str = "extension-apiserver-authentication";
+const AUTH_CONFIGMAP: &str = "extension-apiserver-authentication";
 
 /// The guard of a component's endpoints, if the flags configure one. As upstream, a missing kubeconfig defaults to the
 /// Pod's service account.
@@ -29,7 +29,7 @@ const PUBLISHED: &str = "extension-apiserver-authentication";
 /// A file that a flag names is unusable.
 pub fn guard(args: &ServingArgs, tasks: &Tasks) -> Result<Option<Guard>, Error> {
     let flags = &args.delegation;
-    if !flags.is_asked_for() {
+    if !flags.is_configured() {
         return Ok(None);
     }
     let authentication = client(flags.authentication_kubeconfig.as_deref())?;
@@ -37,8 +37,8 @@ pub fn guard(args: &ServingArgs, tasks: &Tasks) -> Result<Option<Guard>, Error> 
     let reviews = |client: Client| -> Arc<dyn Reviews> { Arc::new(client) };
     let guard = Guard::new(args, authentication.clone().map(reviews), authorization.map(reviews))
         .map_err(|error| Error::Config(error.to_string()))?;
-    if let Some(client) = authentication.filter(|_| guard.learns() && !flags.authentication_skip_lookup) {
-        tasks.spawn("published authorities", watch_client_cas(client, guard.clone(), tasks.clone()));
+    if let Some(client) = authentication.filter(|_| guard.needs_cluster_config() && !flags.authentication_skip_lookup) {
+        tasks.spawn("client CA watch", watch_client_cas(client, guard.clone(), tasks.clone()));
     }
     Ok(Some(guard))
 }
@@ -52,20 +52,20 @@ fn client(kubeconfig: Option<&Path>) -> Result<Option<Client>, Error> {
 
 /// Passes the published CAs to the guard, now and whenever they change.
 async fn watch_client_cas(client: Client, guard: Guard, tasks: Tasks) {
-    let name = format!("metadata.name={PUBLISHED}");
+    let name = format!("metadata.name={AUTH_CONFIGMAP}");
     let informer = Informer::<ConfigMap>::builder(&client).namespace(NAMESPACE).fields(name).start(&tasks);
     let mut changes = informer.subscribe();
     while let Some(event) = changes.recv().await {
         if let Change::Added(map) | Change::Updated { new: map, .. } = &event.change
             && let Some(data) = &map.data
         {
-            guard.learn(data);
+            guard.apply_cluster_config(data);
         }
     }
 }
 
 impl Reviews for Client {
-    fn caller<'a>(&'a self, token: &'a str) -> Answer<'a, Option<Caller>> {
+    fn caller<'a>(&'a self, token: &'a str) -> ReviewFuture<'a, Option<Caller>> {
         Box::pin(async move {
             let spec = TokenReviewSpec { token: token.to_owned(), audiences: None };
             let review = TokenReview { spec, ..TokenReview::default() };
@@ -84,7 +84,7 @@ impl Reviews for Client {
         })
     }
 
-    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a Wish) -> Answer<'a, bool> {
+    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a RequestAttributes) -> ReviewFuture<'a, bool> {
         Box::pin(async move {
             let review =
                 SubjectAccessReview { spec: access_review_spec(caller, attributes), ..SubjectAccessReview::default() };
@@ -94,7 +94,7 @@ impl Reviews for Client {
     }
 }
 
-fn access_review_spec(caller: &Caller, attributes: &Wish) -> SubjectAccessReviewSpec {
+fn access_review_spec(caller: &Caller, attributes: &RequestAttributes) -> SubjectAccessReviewSpec {
     let mut spec = SubjectAccessReviewSpec {
         user: Some(caller.name.clone()),
         uid: Some(caller.uid.clone()).filter(|uid| !uid.is_empty()),
@@ -103,11 +103,11 @@ fn access_review_spec(caller: &Caller, attributes: &Wish) -> SubjectAccessReview
         ..SubjectAccessReviewSpec::default()
     };
     match attributes {
-        Wish::Path { verb, path } => {
+        RequestAttributes::Path { verb, path } => {
             spec.non_resource_attributes =
                 Some(NonResourceAttributes { path: Some(path.clone()), verb: Some(verb.clone()) });
         }
-        Wish::Node { verb, node, subresource } => {
+        RequestAttributes::Node { verb, node, subresource } => {
             spec.resource_attributes = Some(ResourceAttributes {
                 verb: Some((*verb).to_owned()),
                 version: Some("v1".to_owned()),

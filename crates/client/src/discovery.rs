@@ -8,26 +8,26 @@ use crate::object::ApiResource;
 
 /// A resource and its supported verbs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Served {
+pub struct ServedResource {
     /// The resource, in its group's preferred version.
     pub resource: ApiResource,
     /// As in "list".
     pub verbs: Vec<String>,
 }
 
-impl Served {
+impl ServedResource {
     /// Whether it supports all these verbs.
     #[must_use]
-    pub fn takes(&self, verbs: &[&str]) -> bool {
+    pub fn supports(&self, verbs: &[&str]) -> bool {
         verbs.iter().all(|verb| self.verbs.iter().any(|v| v == verb))
     }
 }
 
 /// The result of discovery.
 #[derive(Debug, Clone, Default)]
-pub struct Discovered {
+pub struct Discovery {
     /// Every resource, once, in the preferred version of its group.
-    pub resources: Vec<Served>,
+    pub resources: Vec<ServedResource>,
     /// The groups whose discovery failed, such as those of an unavailable extension API server, with the reason.
     pub failed: Vec<(String, String)>,
 }
@@ -74,8 +74,8 @@ impl Client {
     ///
     /// # Errors
     /// The server does not respond.
-    pub async fn discover(&self) -> Result<Discovered, Error> {
-        let mut found = Discovered::default();
+    pub async fn discover(&self) -> Result<Discovery, Error> {
+        let mut found = Discovery::default();
         let core: Resources = self.get_json("/api/v1").await?;
         add(&mut found, "", "v1", core);
         let groups: Groups = self.get_json("/apis").await?;
@@ -94,13 +94,14 @@ impl Client {
     }
 }
 
-fn add(found: &mut Discovered, group: &str, version: &str, resources: Resources) {
+fn add(found: &mut Discovery, group: &str, version: &str, resources: Resources) {
     for resource in resources.resources.into_iter().filter(|r| !r.name.contains('/')) {
-        let known = found.resources.iter().any(|f| f.resource.group == group && f.resource.plural == resource.name);
-        if known {
+        let is_duplicate =
+            found.resources.iter().any(|f| f.resource.group == group && f.resource.plural == resource.name);
+        if is_duplicate {
             continue;
         }
-        found.resources.push(Served {
+        found.resources.push(ServedResource {
             resource: ApiResource {
                 group: group.to_owned(),
                 version: version.to_owned(),
@@ -110,5 +111,23 @@ fn add(found: &mut Discovered, group: &str, version: &str, resources: Resources)
             },
             verbs: resource.verbs,
         });
+    }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ServedResource`")]
+pub type Served = ServedResource;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Discovery`")]
+pub type Discovered = Discovery;
+
+impl ServedResource {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `supports`")]
+    pub fn takes(&self, verbs: &[&str]) -> bool {
+        self.supports(verbs)
     }
 }

@@ -123,7 +123,7 @@ impl Error {
 
     /// The write was fenced off, because its shard lease is lost.
     #[must_use]
-    pub fn is_claim_lost(&self) -> bool {
+    pub fn is_lease_lost(&self) -> bool {
         matches!(self, Error::ClaimLost(_)) || self.has_cause(cause::CLAIM_LOST)
     }
 
@@ -156,12 +156,12 @@ impl Error {
         Error::Disconnected(source.into().into())
     }
 
-    pub(crate) fn decode(what: impl Into<String>, source: impl Into<IntoSource>) -> Self {
-        Error::Decode { what: what.into(), source: source.into().into() }
+    pub(crate) fn decode(subject: impl Into<String>, source: impl Into<IntoSource>) -> Self {
+        Error::Decode { what: subject.into(), source: source.into().into() }
     }
 
-    pub(crate) fn encode(what: impl Into<String>, source: impl Into<IntoSource>) -> Self {
-        Error::Encode { what: what.into(), source: source.into().into() }
+    pub(crate) fn encode(subject: impl Into<String>, source: impl Into<IntoSource>) -> Self {
+        Error::Encode { what: subject.into(), source: source.into().into() }
     }
 
     pub(crate) fn unreachable(endpoint: impl Into<String>, source: impl Into<IntoSource>) -> Self {
@@ -178,6 +178,16 @@ pub(crate) fn error_chain(error: &dyn std::error::Error) -> String {
         source = cause.source();
     }
     text
+}
+
+// === Deprecated aliases ===
+
+impl Error {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_lease_lost`")]
+    pub fn is_claim_lost(&self) -> bool {
+        self.is_lease_lost()
+    }
 }
 
 #[cfg(test)]

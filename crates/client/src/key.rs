@@ -35,7 +35,7 @@ impl ObjectKey {
     /// The partition key, which determines the shard: the namespace, or else the name, as for a Namespace. Other
     /// cluster-scoped keys belong to controllers with a single shard.
     #[must_use]
-    pub(crate) fn place(&self) -> &str {
+    pub(crate) fn partition_key(&self) -> &str {
         if self.namespace.is_empty() { &self.name } else { &self.namespace }
     }
 
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn displays_as_it_parses() {
+    fn display_round_trips() {
         for text in ["default/web", "node-1"] {
             assert_eq!(ObjectKey::parse(text).to_string(), text);
         }

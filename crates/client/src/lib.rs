@@ -1,7 +1,8 @@
-//! The library that components are built on: a typed client, informers, work queues, controllers, shard leases and events.
+//! The library that components are built on: a typed client, informers, work queues, controllers, shard leases and
+//! events.
 //!
-//! Everything works over two transports: Trireme's gRPC endpoint, which carries fences, causes and progress, and the REST
-//! API of any Kubernetes.
+//! Everything works over two transports: Trireme's gRPC endpoint, which carries fences, causes and progress, and the
+//! REST API of any Kubernetes.
 //!
 //! Three kinds of supervised actor own the long-lived state:
 //! - An [`Informer`] alone writes its store. Readers get immutable snapshots, and subscribers get messages.
@@ -9,13 +10,14 @@
 //! - A [`Controller`]'s dispatcher owns its queue, and starts a task that runs the [`Reconciler`] for each key.
 //!
 //! They leave requests and decoding to tasks on the runtime that started them. All gRPC watches of a client share one
-//! stream. An [`EventRecorder`] writes events from a bounded queue, and a [`Synced`] reports a component's progress.
+//! stream. An [`EventRecorder`] writes events from a bounded queue, and a [`SyncReporter`] reports a component's
+//! progress.
 //!
 //! Invariants:
 //! - A subscriber sees every version that the informer saw, once and in order, or the net difference after a relist. It
 //!   never sees an older state after a newer one.
-//! - A key is reconciled by one worker at a time, not before the informers have reached its lease's revision, and not again
-//!   before they have seen its own writes.
+//! - A key is reconciled by one worker at a time, not before the informers have reached its lease's revision, and not
+//!   again before they have seen its own writes.
 //! - Losing a lease pauses work; nothing here exits the process.
 //! - Reconcilers do not handle traces or fences, which are task-local ([`context`]).
 
@@ -49,7 +51,7 @@ mod tasks;
 mod tls;
 mod token;
 pub mod transport;
-pub mod wake;
+pub mod trigger;
 
 /// The former name of [`leases`].
 #[deprecated(note = "renamed to `leases`")]
@@ -63,7 +65,7 @@ pub use clock::Clock;
 pub use config::{ClientArgs, Config, Token};
 pub use controller::{Action, Controller, ControllerHandle, ReconcileError, Reconciler};
 pub use decode::decode;
-pub use discovery::{Discovered, Served};
+pub use discovery::{Discovery, ServedResource};
 pub use error::Error;
 pub use events::{EventRecorder, EventType, SeriesRecorder};
 pub use fence::Fence;
@@ -72,11 +74,22 @@ pub use key::ObjectKey;
 #[allow(deprecated, reason = "a released name")]
 pub use leases::Claim;
 pub use leases::ShardLease;
-pub use object::{ApiResource, DynObject, Kept, Known, MetaObject, Object, ScopeKind, parse_revision};
+pub use object::{ApiResource, Cacheable, DynObject, MetaObject, Object, ScopeKind, TypedResource, parse_revision};
 pub use params::{DeleteParams, ListParams, Patch, PatchParams, PostParams, Preconditions, Propagation};
 pub use queue::{Work, WorkQueue};
 pub use service_accounts::ServiceAccounts;
-pub use synced::Synced;
+pub use synced::SyncReporter;
 pub use tasks::Tasks;
+pub use trigger::Triggers;
 pub use trireme_service::backoff;
-pub use wake::Wakes;
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {discovery::Discovered, discovery::Served, object::Kept, object::Known, synced::Synced, trigger::Wakes};
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `trigger`")]
+pub mod wake {
+    pub use super::trigger::*;
+}

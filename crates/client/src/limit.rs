@@ -9,7 +9,7 @@ use governor::state::{InMemoryState, NotKeyed};
 use governor::{Quota, RateLimiter};
 use tokio::sync::Mutex;
 
-const MAX_REFILL: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+const MAX_REFILL_TIME: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// A token bucket on the clock `C`.
 pub(crate) type Bucket<C> = RateLimiter<NotKeyed, InMemoryState, C, NoOpMiddleware<<C as Clock>::Instant>>;
@@ -44,7 +44,7 @@ impl Limiter {
     pub(crate) fn new(per_second: f64, burst: u32) -> Self {
         let interval = Duration::from_secs_f64(1.0 / per_second.max(0.001));
         // governor counts the time to refill the whole bucket in 64 bits of nanoseconds.
-        let burst = burst.min((MAX_REFILL.as_secs_f64() / interval.as_secs_f64()) as u32);
+        let burst = burst.min((MAX_REFILL_TIME.as_secs_f64() / interval.as_secs_f64()) as u32);
         Self { bucket: Mutex::new(bucket(interval, burst, TokioClock)) }
     }
 
@@ -74,7 +74,7 @@ mod tests {
         for _ in 0..10 {
             limiter.acquire().await;
         }
-        let took = start.elapsed();
-        assert!(took >= Duration::from_millis(990) && took < Duration::from_millis(1100), "{took:?}");
+        let elapsed = start.elapsed();
+        assert!(elapsed >= Duration::from_millis(990) && elapsed < Duration::from_millis(1100), "{elapsed:?}");
     }
 }

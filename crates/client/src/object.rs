@@ -25,7 +25,7 @@ pub struct ApiResource {
 impl ApiResource {
     /// The resource of a typed kind.
     #[must_use]
-    pub fn of<K: Known>() -> Self {
+    pub fn of<K: TypedResource>() -> Self {
         K::resource()
     }
 
@@ -67,8 +67,8 @@ pub trait Object: Clone + Send + Sync + Serialize + DeserializeOwned + 'static {
     }
 }
 
-/// What an informer caches: a whole object, or the part that its readers need.
-pub trait Kept: Clone + Send + Sync + DeserializeOwned + 'static {
+/// A type that an informer can cache: a full object, or only the fields that its readers need.
+pub trait Cacheable: Clone + Send + Sync + DeserializeOwned + 'static {
     /// Its namespace, name and UID.
     fn identity(&self) -> Identity<'_>;
     /// Its resourceVersion as a revision; 0 when it has none.
@@ -89,7 +89,7 @@ pub trait Kept: Clone + Send + Sync + DeserializeOwned + 'static {
     }
 }
 
-impl<K: Object> Kept for K {
+impl<K: Object> Cacheable for K {
     fn identity(&self) -> Identity<'_> {
         let meta = self.meta();
         Identity {
@@ -110,7 +110,7 @@ impl<K: Object> Kept for K {
 }
 
 /// A kind whose resource is known at compile time.
-pub trait Known: Object {
+pub trait TypedResource: Object {
     /// Its resource.
     fn resource() -> ApiResource;
 }
@@ -140,7 +140,7 @@ where
     }
 }
 
-impl<K> Known for K
+impl<K> TypedResource for K
 where
     K: k8s_openapi::Resource + Object,
     K::Scope: ScopeKind,
@@ -176,7 +176,7 @@ impl DynObject {
         Ok(Self { meta, value })
     }
 
-    /// The whole object as read. (Changes through `meta_mut` show when it is serialised.)
+    /// The object as it was read. Changes through `meta_mut` appear only when it is serialized.
     #[must_use]
     pub fn value(&self) -> &Value {
         &self.value
@@ -208,7 +208,7 @@ impl Serialize for DynObject {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         use serde::ser::SerializeMap;
         let Some(fields) = self.value.as_object() else {
-            return Err(serde::ser::Error::custom("an object is a JSON object"));
+            return Err(serde::ser::Error::custom("expected a JSON object"));
         };
         let mut map = serializer.serialize_map(None)?;
         for (name, value) in fields.iter().filter(|(name, _)| *name != "metadata") {
@@ -256,6 +256,14 @@ pub fn parse_revision(text: Option<&str>) -> i64 {
     text.and_then(|t| t.parse().ok()).unwrap_or(0)
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+pub use self::Cacheable as Kept;
+
+#[doc(hidden)]
+pub use self::TypedResource as Known;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -263,7 +271,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_typed_kind_knows_its_resource() {
+    fn a_typed_kind_maps_to_its_resource() {
         let deployments = ApiResource::of::<Deployment>();
         assert_eq!(deployments.group_resource(), "deployments.apps");
         assert!(deployments.namespaced);
@@ -276,8 +284,8 @@ mod tests {
         let mut object: DynObject = serde_json::from_value(value).unwrap();
         assert_eq!(Object::revision(&object), 7);
         object.meta_mut().name = Some("b".into());
-        let back = serde_json::to_value(&object).unwrap();
-        assert_eq!(back["strange"], json!([1]));
-        assert_eq!(back["metadata"]["name"], "b");
+        let serialized = serde_json::to_value(&object).unwrap();
+        assert_eq!(serialized["strange"], json!([1]));
+        assert_eq!(serialized["metadata"]["name"], "b");
     }
 }

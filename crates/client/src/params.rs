@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde_json::Value;
 
-/// Options of list and of what is selected by a watch.
+/// Options of list and watch.
 #[derive(Debug, Clone, Default, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct ListParams {
@@ -207,7 +207,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn options_are_written_as_kubernetes_writes_them() {
+    fn options_serialize_as_in_kubernetes() {
         let options = DeleteParams::uid("u").propagation(Propagation::Foreground).grace(0);
         assert_eq!(
             serde_json::to_value(options).unwrap(),

@@ -6,11 +6,11 @@ use trireme_machinery::placement::{self, Expression, NodeTerm};
 /// Parses a node selector term.
 #[must_use]
 pub fn node_term(term: &NodeSelectorTerm) -> NodeTerm {
-    fn expressions(all: Option<&Vec<NodeSelectorRequirement>>) -> impl Iterator<Item = Expression<'_>> {
-        all.into_iter().flatten().map(|one| Expression {
-            key: &one.key,
-            operator: &one.operator,
-            values: one.values.as_deref().unwrap_or_default(),
+    fn expressions(requirements: Option<&Vec<NodeSelectorRequirement>>) -> impl Iterator<Item = Expression<'_>> {
+        requirements.into_iter().flatten().map(|requirement| Expression {
+            key: &requirement.key,
+            operator: &requirement.operator,
+            values: requirement.values.as_deref().unwrap_or_default(),
         })
     }
     NodeTerm::new(expressions(term.match_expressions.as_ref()), expressions(term.match_fields.as_ref()))

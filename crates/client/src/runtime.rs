@@ -9,8 +9,8 @@ use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use trireme_service::actor::Address;
 
-/// Starts `future` as a task on `runtime`. Dropping the result aborts the task, and a panic in it becomes a panic of the
-/// actor that awaits it.
+/// Starts `future` as a task on `runtime`. Dropping the result aborts the task, and a panic in it becomes a panic of
+/// the actor that awaits it.
 pub(crate) fn offload<F>(runtime: &Handle, future: F) -> BoxFuture<'static, F::Output>
 where
     F: Future + Send + 'static,

@@ -16,7 +16,7 @@ pub(crate) struct Scope {
 
 impl Scope {
     /// The lease's shards or, without one, everything.
-    pub(crate) fn of(lease: Option<&ShardLease>) -> Self {
+    pub(crate) fn new(lease: Option<&ShardLease>) -> Self {
         let everything = || watch::channel(Arc::new(Holdings::new(1, [(0, 0)]))).1;
         Self { state: lease.map_or_else(everything, ShardLease::watch) }
     }
@@ -32,7 +32,7 @@ impl Scope {
     }
 
     /// Whether both belong to the same lease.
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.state.same_channel(&other.state)
     }
 }

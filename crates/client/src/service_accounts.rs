@@ -15,7 +15,7 @@ use crate::params::PostParams;
 use crate::token::{Bearer, Issuer};
 
 /// The lifetime of a requested token. It is renewed after four fifths of that.
-const LIFETIME: Duration = Duration::from_secs(3600);
+const TOKEN_LIFETIME: Duration = Duration::from_secs(3600);
 
 /// Creates clients that act as service accounts and share one connection.
 #[derive(Debug, Clone)]
@@ -58,7 +58,7 @@ impl Issuer for Account {
     async fn issue(&self) -> Result<(Duration, String), Error> {
         // This runs during a reconciliation, whose fence does not cover the account's shard.
         let token = context::detached(self.token()).await?;
-        Ok((LIFETIME * 4 / 5, token))
+        Ok((TOKEN_LIFETIME * 4 / 5, token))
     }
 }
 
@@ -77,7 +77,7 @@ impl Account {
         let request = json!({
             "apiVersion": "authentication.k8s.io/v1",
             "kind": "TokenRequest",
-            "spec": {"expirationSeconds": LIFETIME.as_secs()},
+            "spec": {"expirationSeconds": TOKEN_LIFETIME.as_secs()},
         });
         let response = self.api.create_subresource(&self.name, "token", &request).await?;
         let token = response.pointer("/status/token").and_then(Value::as_str);

@@ -82,30 +82,31 @@ pub fn refers_to(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bo
 /// Whether both are block devices or both are file systems.
 #[must_use]
 pub fn same_volume_mode(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
-    let offered = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
-    let wanted = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
-    offered.unwrap_or("Filesystem") == wanted.unwrap_or("Filesystem")
+    let volume_mode = volume.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
+    let claim_mode = claim.spec.as_ref().and_then(|spec| spec.volume_mode.as_deref());
+    volume_mode.unwrap_or("Filesystem") == claim_mode.unwrap_or("Filesystem")
 }
 
-/// Why the volume cannot serve the claim, in Kubernetes' words. A volume that refers to the claim may be of any class.
+/// Why the volume cannot serve the claim, with upstream's message. A volume that refers to the claim may be of any
+/// class.
 #[must_use]
 pub fn mismatch(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> Option<String> {
-    let (offered, wanted) = (volume.spec.as_ref(), claim.spec.as_ref());
-    let offered_attributes = offered.and_then(|spec| spec.volume_attributes_class_name.as_deref());
-    let wanted_attributes = wanted.and_then(|spec| spec.volume_attributes_class_name.as_deref());
-    let offered_modes = offered.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
-    let wanted_modes = wanted.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
+    let (volume_spec, claim_spec) = (volume.spec.as_ref(), claim.spec.as_ref());
+    let volume_attributes = volume_spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let claim_attributes = claim_spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+    let volume_modes = volume_spec.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
+    let claim_modes = claim_spec.and_then(|spec| spec.access_modes.as_deref()).unwrap_or_default();
     let reason = if volume.is_deleting() {
         return Some(format!("the volume is marked for deletion {:?}", volume.key().name));
     } else if capacity(volume) < requested(claim) {
         "requested PV is too small"
     } else if volume_class(volume) != claim_class(claim) && !refers_to(volume, claim) {
         "storageClassName does not match"
-    } else if offered_attributes.unwrap_or_default() != wanted_attributes.unwrap_or_default() {
+    } else if volume_attributes.unwrap_or_default() != claim_attributes.unwrap_or_default() {
         "volumeAttributesClassName does not match"
     } else if !same_volume_mode(volume, claim) {
         "incompatible volumeMode"
-    } else if !wanted_modes.iter().all(|mode| offered_modes.contains(mode)) {
+    } else if !claim_modes.iter().all(|mode| volume_modes.contains(mode)) {
         "incompatible accessMode"
     } else {
         return None;

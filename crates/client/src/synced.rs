@@ -1,8 +1,8 @@
 //! Reports a component's progress, for `trireme why`.
 //!
-//! A proxy or DNS server has no object status to write, so it records in its own Lease the revision up to which its rules
-//! or records are in effect. It renews the Lease even when idle or failing. An expired Lease therefore means that the
-//! component is not running, and a lagging revision that it is stuck.
+//! A proxy or DNS server has no object status to write, so it records in its own Lease the revision up to which its
+//! rules or records are in effect. It renews the Lease even when idle or failing. An expired Lease therefore means that
+//! the component is not running, and a lagging revision that it is stuck.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -22,7 +22,7 @@ use crate::clock::Clock;
 use crate::context;
 use crate::error::Error;
 use crate::informer::{Informer, Store};
-use crate::object::Kept;
+use crate::object::Cacheable;
 use crate::params::PostParams;
 use crate::tasks::Tasks;
 
@@ -36,11 +36,11 @@ pub const NAMESPACE: &str = "kube-system";
 pub const DURATION: Duration = Duration::from_secs(30);
 
 /// How often a Lease is renewed.
-const RENEWAL: Duration = Duration::from_secs(10);
+const RENEW_INTERVAL: Duration = Duration::from_secs(10);
 /// Changes within this time are reported together.
-const PAUSE: Duration = Duration::from_secs(1);
+const DEBOUNCE: Duration = Duration::from_secs(1);
 /// The burst of early renewals. Each regular renewal allows one more.
-const EARLY: u32 = 5;
+const EARLY_RENEWAL_BURST: u32 = 5;
 
 /// Identifies the Lease's component.
 #[derive(Debug, Clone)]
@@ -62,8 +62,8 @@ impl Settings {
         format!("trireme-{}-{}", self.role, self.host)
     }
 
-    /// The Lease to write. `before` is the existing one.
-    fn lease(&self, before: Option<&Lease>, revision: i64, now: Timestamp) -> Lease {
+    /// The Lease to write, based on the `existing` one.
+    fn lease(&self, existing: Option<&Lease>, revision: i64, now: Timestamp) -> Lease {
         let node = self.nodes.as_ref().and_then(|nodes| nodes.find("", &self.host));
         let owner = node.map(|node| OwnerReference {
             api_version: "v1".to_owned(),
@@ -72,7 +72,7 @@ impl Settings {
             uid: node.uid().to_owned(),
             ..OwnerReference::default()
         });
-        let acquired = before.and_then(|lease| lease.spec.as_ref()?.acquire_time.clone());
+        let acquired = existing.and_then(|lease| lease.spec.as_ref()?.acquire_time.clone());
         Lease {
             metadata: ObjectMeta {
                 name: Some(self.name()),
@@ -80,7 +80,7 @@ impl Settings {
                 labels: Some(BTreeMap::from([(ROLE.to_owned(), self.role.to_owned())])),
                 annotations: Some(BTreeMap::from([(REVISION.to_owned(), revision.to_string())])),
                 owner_references: owner.map(|owner| vec![owner]),
-                resource_version: before.and_then(|lease| lease.metadata.resource_version.clone()),
+                resource_version: existing.and_then(|lease| lease.metadata.resource_version.clone()),
                 ..ObjectMeta::default()
             },
             spec: Some(LeaseSpec {
@@ -96,21 +96,21 @@ impl Settings {
 
 /// A revision up to which the informer has seen everything written before this call. Only Trireme's API server can
 /// confirm that; with another, it is the revision of the last event.
-pub async fn seen<K: Kept>(client: &Client, informer: &Informer<K>) -> i64 {
+pub async fn synced_revision<K: Cacheable>(client: &Client, informer: &Informer<K>) -> i64 {
     if client.fences() { informer.refresh().await } else { informer.revision() }
 }
 
 /// A handle to the task that renews the Lease.
 #[derive(Debug, Clone)]
-pub struct Synced {
+pub struct SyncReporter {
     changed: Arc<Notify>,
 }
 
-impl Synced {
-    /// Starts renewing. `reach` waits until everything written before its call is in effect, and returns that revision.
-    /// It must be cancel safe.
+impl SyncReporter {
+    /// Starts renewing. `wait_applied` waits until everything written before its call is in effect, and returns that
+    /// revision. It must be cancel safe.
     #[must_use]
-    pub fn start<F, R>(client: &Client, settings: Settings, tasks: &Tasks, reach: F) -> Self
+    pub fn start<F, R>(client: &Client, settings: Settings, tasks: &Tasks, wait_applied: F) -> Self
     where
         F: FnMut() -> R + Send + 'static,
         R: Future<Output = i64> + Send + 'static,
@@ -123,7 +123,7 @@ impl Synced {
             revision: 0,
             rejection_logged: false,
         };
-        tasks.spawn("synced", context::untraced(writer.run(changed.clone(), reach)));
+        tasks.spawn("synced", context::untraced(writer.run(changed.clone(), wait_applied)));
         Self { changed }
     }
 
@@ -143,32 +143,33 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run<F, R>(mut self, changed: Arc<Notify>, mut reach: F)
+    async fn run<F, R>(mut self, changed: Arc<Notify>, mut wait_applied: F)
     where
         F: FnMut() -> R,
         R: Future<Output = i64>,
     {
-        let mut early = EARLY;
+        let mut early_renewals = EARLY_RENEWAL_BURST;
         loop {
             // A change that cannot be applied must not delay the renewal.
-            if let Ok(revision) = timeout(RENEWAL / 2, reach()).await {
+            if let Ok(revision) = timeout(RENEW_INTERVAL / 2, wait_applied()).await {
                 self.revision = self.revision.max(revision);
             }
-            let renewed = self.try_renew(early == 0).await;
+            let renewed = self.try_renew(early_renewals == 0).await;
             tokio::select! {
-                () = tokio::time::sleep(RENEWAL) => early = EARLY.min(early + 1),
+                () = tokio::time::sleep(RENEW_INTERVAL) => early_renewals = EARLY_RENEWAL_BURST.min(early_renewals + 1),
                 // A failure is retried soon, within the same burst limit.
-                () = async { if renewed { changed.notified().await } }, if early > 0 => {
-                    early -= 1;
-                    tokio::time::sleep(PAUSE).await;
+                () = async { if renewed { changed.notified().await } }, if early_renewals > 0 => {
+                    early_renewals -= 1;
+                    tokio::time::sleep(DEBOUNCE).await;
                 }
             }
         }
     }
 
-    /// Tries to renew the Lease. A rejection is logged only if `is_persistent`, since a starting cluster has no roles yet.
+    /// Tries to renew the Lease. A rejection is logged only if `is_persistent`, since a starting cluster has no roles
+    /// yet.
     async fn try_renew(&mut self, is_persistent: bool) -> bool {
-        match timeout(RENEWAL / 2, self.renew()).await {
+        match timeout(RENEW_INTERVAL / 2, self.renew()).await {
             Ok(Ok(())) => {
                 self.rejection_logged = false;
                 return true;
@@ -199,3 +200,15 @@ impl Writer {
         Ok(())
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `synced_revision`")]
+pub async fn seen<K: Cacheable>(client: &Client, informer: &Informer<K>) -> i64 {
+    synced_revision(client, informer).await
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SyncReporter`")]
+pub type Synced = SyncReporter;

@@ -43,7 +43,7 @@ impl Tasks {
     }
 
     /// Runs `future` to completion. It must watch the token itself.
-    pub(crate) fn spawn_to_end<F>(&self, name: &'static str, future: F)
+    pub(crate) fn spawn_to_completion<F>(&self, name: &'static str, future: F)
     where
         F: Future<Output = ()> + Send + 'static,
     {

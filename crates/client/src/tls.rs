@@ -10,28 +10,32 @@ use trireme_service::tls::{Reloading, any_server, provider};
 use crate::config::{Config, read};
 use crate::error::Error;
 
-fn bad(what: &str, error: impl std::fmt::Display) -> Error {
-    Error::Config(format!("{what}: {error}"))
+fn config_error(subject: &str, error: impl std::fmt::Display) -> Error {
+    Error::Config(format!("{subject}: {error}"))
 }
 
-fn certificates(what: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
-    let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let all = all.map_err(|e| bad(what, e))?;
-    if all.is_empty() { Err(Error::Config(format!("{what}: no certificate in it"))) } else { Ok(all) }
+fn parse_certificates(subject: &str, pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, Error> {
+    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
+    let certificates = certificates.map_err(|e| config_error(subject, e))?;
+    if certificates.is_empty() {
+        Err(Error::Config(format!("{subject}: no certificate found")))
+    } else {
+        Ok(certificates)
+    }
 }
 
 /// Builds the TLS configuration.
 pub(crate) fn client_config(config: &Config) -> Result<ClientConfig, Error> {
     let builder = ClientConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
-        .map_err(|e| bad("TLS", e))?;
+        .map_err(|e| config_error("TLS", e))?;
     let builder = if config.insecure_skip_tls_verify {
         builder.dangerous().with_custom_certificate_verifier(any_server())
     } else {
         let mut roots = RootCertStore::empty();
         if let Some(pem) = &config.certificate_authority {
-            for certificate in certificates("certificate authority", pem)? {
-                roots.add(certificate).map_err(|e| bad("certificate authority", e))?;
+            for certificate in parse_certificates("certificate authority", pem)? {
+                roots.add(certificate).map_err(|e| config_error("certificate authority", e))?;
             }
         }
         builder.with_root_certificates(roots)
@@ -39,17 +43,17 @@ pub(crate) fn client_config(config: &Config) -> Result<ClientConfig, Error> {
     match &config.identity {
         None => Ok(builder.with_no_client_auth()),
         Some((chain, key)) => {
-            let chain = certificates("client certificate", chain)?;
-            let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| bad("client key", e))?;
-            builder.with_client_auth_cert(chain, key).map_err(|e| bad("client certificate", e))
+            let chain = parse_certificates("client certificate", chain)?;
+            let key = PrivateKeyDer::from_pem_slice(key).map_err(|e| config_error("client key", e))?;
+            builder.with_client_auth_cert(chain, key).map_err(|e| config_error("client certificate", e))
         }
     }
 }
 
 /// A connection pool that `connect` replaces whenever the files of the client certificate change.
 ///
-/// The API server checks a connection's certificate for every request, so a connection is useless once that has expired.
-/// Requests and watches in progress finish on the previous pool.
+/// The API server checks a connection's certificate for every request, so a connection is useless once that has
+/// expired. Requests and watches in progress finish on the previous pool.
 pub(crate) fn reconnecting<T>(
     config: &Config,
     connect: impl Fn(&Config) -> Result<T, Error> + Send + Sync + 'static,
@@ -57,15 +61,17 @@ pub(crate) fn reconnecting<T>(
     let config = config.clone();
     let files = config.identity_files.clone().filter(|_| config.identity.is_some());
     let watched = files.iter().flat_map(|(certificate, key)| [certificate.clone(), key.clone()]).collect();
-    let current = move || match &files {
+    let connect_current = move || match &files {
         Some((certificate, key)) => {
             connect(&Config { identity: Some((read(certificate)?, read(key)?)), ..config.clone() })
         }
         None => connect(&config),
     };
-    Reloading::new(watched, move || current().map_err(|error| trireme_service::Error::Certificate(error.to_string())))
-        .map_err(|error| match error {
-            trireme_service::Error::Certificate(reason) => Error::Config(reason),
-            other => Error::Config(other.to_string()),
-        })
+    Reloading::new(watched, move || {
+        connect_current().map_err(|error| trireme_service::Error::Certificate(error.to_string()))
+    })
+    .map_err(|error| match error {
+        trireme_service::Error::Certificate(reason) => Error::Config(reason),
+        other => Error::Config(other.to_string()),
+    })
 }

@@ -36,9 +36,9 @@ impl std::fmt::Debug for Bearer {
     /// Never prints the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match &self.source {
-            Source::Fixed(_) => "Bearer of a fixed token",
-            Source::File(_) => "Bearer of a file's token",
-            Source::Requested(_) => "Bearer of a requested token",
+            Source::Fixed(_) => "Bearer(Fixed)",
+            Source::File(_) => "Bearer(File)",
+            Source::Requested(_) => "Bearer(Requested)",
         })
     }
 }
@@ -62,17 +62,19 @@ impl Bearer {
             return Ok(header.clone());
         }
         let mut cached = self.cached.lock().await;
-        if let Some((until, header)) = &*cached
-            && *until > Instant::now()
+        if let Some((refresh_at, header)) = &*cached
+            && *refresh_at > Instant::now()
         {
             return Ok(header.clone());
         }
-        let fresh = match &self.source {
+        let refreshed = match &self.source {
             Source::Fixed(header) => Ok((REREAD_INTERVAL, header.clone())),
-            Source::File(path) => read(path).map(|token| (REREAD_INTERVAL, token)),
-            Source::Requested(issuer) => issuer.issue().await.map(|(fresh, token)| (fresh, format!("Bearer {token}"))),
+            Source::File(path) => read_header(path).map(|token| (REREAD_INTERVAL, token)),
+            Source::Requested(issuer) => {
+                issuer.issue().await.map(|(lifetime, token)| (lifetime, format!("Bearer {token}")))
+            }
         };
-        match (fresh, &*cached) {
+        match (refreshed, &*cached) {
             (Ok((lifetime, header)), _) => {
                 *cached = Some((Instant::now() + lifetime, header.clone()));
                 Ok(header)
@@ -83,13 +85,13 @@ impl Bearer {
         }
     }
 
-    /// The server rejected the token, so the next call gets a new one.
-    pub(crate) async fn refused(&self) {
+    /// Discards a token that the server rejected, so that the next call gets a new one.
+    pub(crate) async fn invalidate(&self) {
         *self.cached.lock().await = None;
     }
 }
 
-fn read(path: &Path) -> Result<String, Error> {
+fn read_header(path: &Path) -> Result<String, Error> {
     let token = std::fs::read_to_string(path);
     let token = token.map_err(|e| Error::Config(format!("cannot read {}: {e}", path.display())))?;
     Ok(format!("Bearer {}", token.trim()))
@@ -100,9 +102,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_not_shown() {
+    fn debug_output_hides_the_token() {
         let token = Token::Fixed("hidden".to_owned());
-        let shown = format!("{token:?} {:?}", Bearer::new(token.clone()));
-        assert!(!shown.contains("hidden"), "{shown}");
+        let debug = format!("{token:?} {:?}", Bearer::new(token.clone()));
+        assert!(!debug.contains("hidden"), "{debug}");
     }
 }

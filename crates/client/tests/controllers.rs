@@ -25,29 +25,29 @@ over_both_transports!(
 );
 
 /// Keeps a number of ConfigMaps per Secret, given by the length of its text.
-struct Children {
+struct ChildReconciler {
     client: Client,
     parents: Store<Secret>,
     children: Store<ConfigMap>,
 }
 
-fn wanted(secret: &Secret) -> usize {
+fn desired(secret: &Secret) -> usize {
     serde_json::to_value(secret).unwrap()["data"]["text"].as_str().and_then(|t| t.len().checked_sub(1)).unwrap_or(0)
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Children {
+impl Reconciler for ChildReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let wanted = self.parents.get(key).map_or(0, |p| wanted(&p));
-        let mut have = self.children.in_namespace(&key.namespace);
-        have.retain(|c| c.metadata.name.as_deref().is_some_and(|n| n.starts_with(&key.name)));
+        let desired = self.parents.get(key).map_or(0, |p| desired(&p));
+        let mut existing = self.children.in_namespace(&key.namespace);
+        existing.retain(|c| c.metadata.name.as_deref().is_some_and(|n| n.starts_with(&key.name)));
         let api = self.client.namespaced::<ConfigMap>(&key.namespace);
-        for _ in have.len()..wanted {
+        for _ in existing.len()..desired {
             let name = format!("{}-{}", key.name, rand::random::<u32>());
             let child = serde_json::from_value(json!({"metadata": {"name": name}})).unwrap();
             api.create(&PostParams::default(), &child).await?;
         }
-        for child in have.iter().skip(wanted) {
+        for child in existing.iter().skip(desired) {
             api.delete(&child.key().name, &DeleteParams::uid(child.uid())).await?;
         }
         Ok(Action::Done)
@@ -58,8 +58,11 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
     // Secrets in the fake carry plain text; a Secret's data is base64 of any length.
     let parents = Informer::<Secret>::builder(&fixture.client).start(&fixture.tasks);
     let children = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let reconciler =
-        Arc::new(Children { client: fixture.client.clone(), parents: parents.store(), children: children.store() });
+    let reconciler = Arc::new(ChildReconciler {
+        client: fixture.client.clone(),
+        parents: parents.store(),
+        children: children.store(),
+    });
     let controller = Controller::new("children").watch(&parents, |s| vec![s.key()]).watch(&children, |c| {
         let key = c.key();
         vec![ObjectKey::new(key.namespace, key.name.split('-').next().unwrap_or_default())]
@@ -70,16 +73,16 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
     for (step, size) in sizes.into_iter().enumerate() {
         // A lagging informer must not cause duplicate writes.
         fixture.fake.hold("configmaps");
-        let settled = 3 * (step + size.len() - 1);
+        let expected = 3 * (step + size.len() - 1);
         for _ in 0..2 {
             for parent in ["p", "q", "r"] {
                 fixture.fake.put("secrets", "default", parent, size);
             }
-            poll::holds("the children, which it does not see yet", || created() == settled).await.unwrap();
+            poll::holds("the children to be created", || created() == expected).await.unwrap();
         }
         // Its events are queued last, so once its children exist the others have been handled.
         fixture.fake.put("secrets", "default", &format!("z{step}"), "AAAA");
-        poll::holds("the last one's children", || created() == settled + 3).await.unwrap();
+        poll::holds("the last parent's children", || created() == expected + 3).await.unwrap();
         fixture.fake.release();
         parents.refresh().await;
         children.refresh().await;
@@ -90,8 +93,8 @@ async fn creates_no_duplicate_children(fixture: Fixture) {
     assert_eq!(fixture.fake.writes(), writes);
     // All keys queued so far are reconciled before this one.
     fixture.fake.put("secrets", "default", "end", "AAAA");
-    poll::holds("the very last children", || created() == 3 * 11 + 4 * 3 + 3).await.unwrap();
-    assert_eq!(fixture.fake.writes(), writes + 1 + 3, "it goes on writing");
+    poll::holds("the final parent's children", || created() == 3 * 11 + 4 * 3 + 3).await.unwrap();
+    assert_eq!(fixture.fake.writes(), writes + 1 + 3, "the controller made extra writes");
 }
 
 struct Flaky {
@@ -133,7 +136,7 @@ impl Reconciler for Flaky {
     }
 }
 
-async fn reconciles(fixture: Fixture, behavior: Behavior) {
+async fn check_retries(fixture: Fixture, behavior: Behavior) {
     fixture.fake.put("configmaps", "default", "a", "1");
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
     let flaky = Arc::new(Flaky { reconciles: Mutex::default(), behavior });
@@ -147,15 +150,15 @@ async fn reconciles(fixture: Fixture, behavior: Behavior) {
 }
 
 async fn failures_are_retried(fixture: Fixture) {
-    reconciles(fixture, Behavior::Fails).await;
+    check_retries(fixture, Behavior::Fails).await;
 }
 
 async fn a_panic_is_a_failure(fixture: Fixture) {
-    reconciles(fixture, Behavior::Panics).await;
+    check_retries(fixture, Behavior::Panics).await;
 }
 
 async fn requeues_after(fixture: Fixture) {
-    reconciles(fixture, Behavior::Requeues).await;
+    check_retries(fixture, Behavior::Requeues).await;
 }
 
 async fn resyncs_periodically(fixture: Fixture) {
@@ -193,7 +196,7 @@ async fn a_lagging_controller_resyncs(fixture: Fixture) {
     }
     children.refresh().await;
     drop(open);
-    poll::holds("a round for the child that was there", || flaky.reconciles("parent") > 1).await.unwrap();
+    poll::holds("a resync after the coalesced events", || flaky.reconciles("parent") > 1).await.unwrap();
 }
 
 async fn an_unsynced_informer_does_not_block_after_the_timeout(fixture: Fixture) {

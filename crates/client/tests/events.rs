@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Event, ObjectReference, Pod};
-use k8s_openapi::api::events::v1::Event as Modern;
+use k8s_openapi::api::events::v1::Event as EventV1;
 use serde_json::json;
 use trireme_client::{Client, Clock, Config, EventRecorder, EventType, ListParams, SeriesRecorder};
 use trireme_telemetry::{Parent, SpanExt as _};
@@ -27,21 +27,21 @@ fn count(fixture: &Fixture) -> usize {
     fixture.fake.list("events", "default").0.len()
 }
 
-async fn listed(fixture: &Fixture) -> Vec<Event> {
+async fn list_events(fixture: &Fixture) -> Vec<Event> {
     fixture.client.namespaced::<Event>("default").list(&ListParams::default()).await.unwrap().items
 }
 
 async fn events_of_one_second_are_listed_in_order(fixture: Fixture) {
-    // As in one process: several recorders.
+    // One process may have several recorders.
     let clock = Clock::system();
-    let recorders =
-        ["kubelet", "other"].map(|one| EventRecorder::new(&fixture.client, one, "", &clock, &fixture.tasks));
+    let recorders = ["kubelet", "other"]
+        .map(|component| EventRecorder::new(&fixture.client, component, "", &clock, &fixture.tasks));
     let reasons: Vec<String> = (0..20).map(|number| format!("Reason{number}")).collect();
     for (reason, recorder) in reasons.iter().zip(recorders.iter().cycle()) {
         recorder.event(&pod("web"), EventType::Normal, reason, "text");
     }
     poll::holds("all are written", || count(&fixture) == reasons.len()).await.unwrap();
-    let events = listed(&fixture).await;
+    let events = list_events(&fixture).await;
     assert_eq!(events.iter().map(|event| event.reason.clone().unwrap()).collect::<Vec<_>>(), reasons);
     for event in events {
         let (name, time) = (event.metadata.name.unwrap(), event.first_timestamp.unwrap().0);
@@ -56,7 +56,7 @@ async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
     recorder.event(&pod("web"), EventType::Warning, "BackOff", "again");
     recorder.event(&pod("web"), EventType::Warning, "BackOff", "again");
     poll::holds("both are written", || fixture.fake.writes() == 2).await.unwrap();
-    let events = listed(&fixture).await;
+    let events = list_events(&fixture).await;
     assert_eq!(events.iter().map(|event| event.count).collect::<Vec<_>>(), [Some(2)]);
 }
 
@@ -90,7 +90,7 @@ async fn series_events_have_no_last_timestamp(fixture: Fixture) {
         let note = "Successfully assigned default/web to node-1";
         recorder.event(&pod("web"), Some(related.clone()), EventType::Normal, ("Scheduled", "Binding"), note);
     }
-    let api = fixture.client.namespaced::<Modern>("default");
+    let api = fixture.client.namespaced::<EventV1>("default");
     let with_series = async || {
         let events = api.list(&ListParams::default()).await.unwrap().items;
         events.iter().any(|event| event.series.is_some()).then_some(events)
@@ -121,7 +121,7 @@ async fn events_carry_their_trace_id_if_enabled(fixture: Fixture) {
     poll::holds("all are written", || count(&fixture) == 4).await.unwrap();
     for (event, _) in fixture.fake.list("events", "default").0 {
         let (name, annotations) = (event["metadata"]["name"].as_str().unwrap(), &event["metadata"]["annotations"]);
-        let wanted = if name.starts_with(['c', 'd']) { json!({"trireme.dev/trace-id": trace}) } else { json!(null) };
-        assert_eq!(*annotations, wanted, "{name}");
+        let expected = if name.starts_with(['c', 'd']) { json!({"trireme.dev/trace-id": trace}) } else { json!(null) };
+        assert_eq!(*annotations, expected, "{name}");
     }
 }

@@ -42,7 +42,7 @@ struct State {
     history: Vec<HistoryEvent>,
     writes: usize,
     lost_responses: usize,
-    failing: Option<&'static str>,
+    failing_prefix: Option<&'static str>,
     authorization: String,
     progress_requests: usize,
     lists: usize,
@@ -60,9 +60,9 @@ pub(crate) struct FakeServer {
     /// The resource whose watch events are held back.
     pub(crate) held: watch::Sender<Option<&'static str>>,
     /// Blocks list responses while true.
-    pub(crate) slow: watch::Sender<bool>,
+    pub(crate) lists_blocked: watch::Sender<bool>,
     /// Blocks the opening of REST watches while true.
-    pub(crate) stuck: watch::Sender<bool>,
+    pub(crate) watches_blocked: watch::Sender<bool>,
     /// The delay of every other REST GET.
     pub(crate) get_delay: watch::Sender<Duration>,
 }
@@ -74,8 +74,8 @@ impl Default for FakeServer {
             changed: watch::Sender::new(0),
             disconnect: watch::Sender::new(0),
             held: watch::Sender::new(None),
-            slow: watch::Sender::new(false),
-            stuck: watch::Sender::new(false),
+            lists_blocked: watch::Sender::new(false),
+            watches_blocked: watch::Sender::new(false),
             get_delay: watch::Sender::new(Duration::ZERO),
         }
     }
@@ -116,7 +116,7 @@ impl FakeServer {
 
     /// While `hold` is set, lists are computed but their responses are blocked.
     pub(crate) fn hold_lists(&self, hold: bool) {
-        self.slow.send_replace(hold);
+        self.lists_blocked.send_replace(hold);
     }
 
     /// Delays every other GET.
@@ -127,15 +127,15 @@ impl FakeServer {
             state.gets
         };
         if gets.is_multiple_of(2) {
-            let late = *self.get_delay.borrow();
-            tokio::time::sleep(late).await;
+            let delay = *self.get_delay.borrow();
+            tokio::time::sleep(delay).await;
         }
     }
 
-    /// Counts a REST watch request, and blocks it while `stuck` is set.
-    pub(crate) async fn open(&self) {
+    /// Counts a REST watch request, and blocks it while `watches_blocked` is set.
+    pub(crate) async fn open_watch(&self) {
         self.state.lock().unwrap().watch_opens += 1;
-        let _ = self.stuck.subscribe().wait_for(|stuck| !stuck).await;
+        let _ = self.watches_blocked.subscribe().wait_for(|watches_blocked| !watches_blocked).await;
     }
 
     /// The number of REST watch requests.
@@ -153,12 +153,12 @@ impl FakeServer {
         &self,
         resource: &str,
         namespace: &str,
-        shards: &Shards,
+        shards: &ShardFilter,
     ) -> (Vec<(Value, String)>, i64) {
         let (mut items, revision) = self.list(resource, namespace);
         self.state.lock().unwrap().lists += 1;
-        items.retain(|(object, _)| shards.hold(resource, object));
-        let _ = self.slow.subscribe().wait_for(|slow| !slow).await;
+        items.retain(|(object, _)| shards.selects(resource, object));
+        let _ = self.lists_blocked.subscribe().wait_for(|lists_blocked| !lists_blocked).await;
         (items, revision)
     }
 
@@ -181,11 +181,11 @@ impl FakeServer {
 
     /// Fails all writes of objects whose name has this prefix.
     pub(crate) fn fail(&self, prefix: &'static str) {
-        self.state.lock().unwrap().failing = Some(prefix);
+        self.state.lock().unwrap().failing_prefix = Some(prefix);
     }
 
     /// The events after a revision.
-    pub(crate) fn since(&self, revision: i64, resource: &str) -> Result<(Vec<HistoryEvent>, i64), Status> {
+    pub(crate) fn events_since(&self, revision: i64, resource: &str) -> Result<(Vec<HistoryEvent>, i64), Status> {
         let state = self.state.lock().unwrap();
         if revision < state.compacted {
             return Err(Status::expired(format!("too old resource version: {revision} ({})", state.compacted)));
@@ -197,9 +197,9 @@ impl FakeServer {
     /// Objects with their causes, and the revision.
     pub(crate) fn list(&self, resource: &str, namespace: &str) -> (Vec<(Value, String)>, i64) {
         let state = self.state.lock().unwrap();
-        let all =
+        let matching =
             state.objects.iter().filter(|((r, n, _), _)| r == resource && (namespace.is_empty() || n == namespace));
-        (all.map(|(_, found)| found.clone()).collect(), state.revision)
+        (matching.map(|(_, found)| found.clone()).collect(), state.revision)
     }
 
     pub(crate) fn put(&self, resource: &str, namespace: &str, name: &str, data: &str) {
@@ -243,14 +243,14 @@ impl FakeServer {
 
 /// The `shardSelector` of a request.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Shards(Option<Selector>);
+pub(crate) struct ShardFilter(Option<Selector>);
 
-impl Shards {
-    pub(crate) fn of(option: Option<&str>) -> Self {
+impl ShardFilter {
+    pub(crate) fn parse(option: Option<&str>) -> Self {
         Self(option.map(|text| text.parse().unwrap()))
     }
 
-    pub(crate) fn hold(&self, resource: &str, object: &Value) -> bool {
+    pub(crate) fn selects(&self, resource: &str, object: &Value) -> bool {
         self.0.as_ref().is_none_or(|selector| selector.selects(&group_resource(resource), Identity::of(object)))
     }
 }
@@ -280,14 +280,14 @@ impl State {
             let found = self.objects.get(&key).ok_or_else(|| Status::not_found(&group, &name))?;
             return Ok((found.0.clone(), self.revision));
         }
-        if let Some((claim, epoch)) = &request.fence {
-            let lease = self.objects.get(&("leases".into(), "kube-system".into(), claim.clone()));
+        if let Some((lease_name, epoch)) = &request.fence {
+            let lease = self.objects.get(&("leases".into(), "kube-system".into(), lease_name.clone()));
             if lease.map_or(0, |l| revision_of(&l.0)) != *epoch {
-                let status = Status::conflict(&group, &name, "the claim moved");
-                return Err(status.with_cause(cause::CLAIM_LOST, "the claim moved", ""));
+                let status = Status::conflict(&group, &name, "the shard lease moved");
+                return Err(status.with_cause(cause::CLAIM_LOST, "the shard lease moved", ""));
             }
         }
-        if self.failing.is_some_and(|prefix| name.starts_with(prefix)) {
+        if self.failing_prefix.is_some_and(|prefix| name.starts_with(prefix)) {
             return Err(Status::internal("it fails"));
         }
         let old = self.objects.get(&key).map(|found| found.0.clone());
@@ -301,8 +301,10 @@ impl State {
             }
             "update" => {
                 let old = old.ok_or_else(|| Status::not_found(&group, &name))?;
-                let wanted = request.body.pointer("/metadata/resourceVersion").and_then(Value::as_str);
-                if wanted.is_some_and(|w| Some(w) != old.pointer("/metadata/resourceVersion").and_then(Value::as_str)) {
+                let expected_version = request.body.pointer("/metadata/resourceVersion").and_then(Value::as_str);
+                if expected_version
+                    .is_some_and(|w| Some(w) != old.pointer("/metadata/resourceVersion").and_then(Value::as_str))
+                {
                     return Err(Status::conflict(&group, &name, "the object has been modified"));
                 }
                 let mut object = request.body.clone();
@@ -318,11 +320,15 @@ impl State {
                 let old = old.ok_or_else(|| Status::not_found(&group, &name))?;
                 let uid = request.options.pointer("/preconditions/uid");
                 if uid.is_some_and(|u| *u != old["metadata"]["uid"]) {
-                    return Err(Status::conflict(&group, &name, "the UID in the precondition is another"));
+                    return Err(Status::conflict(&group, &name, "the UID in the precondition does not match"));
                 }
                 let version = request.options.pointer("/preconditions/resourceVersion");
                 if version.is_some_and(|v| *v != old["metadata"]["resourceVersion"]) {
-                    return Err(Status::conflict(&group, &name, "the resourceVersion in the precondition is another"));
+                    return Err(Status::conflict(
+                        &group,
+                        &name,
+                        "the resourceVersion in the precondition does not match",
+                    ));
                 }
                 ("DELETED", old)
             }

@@ -14,7 +14,7 @@ use trireme_proto::resources::v1::resources_server::{Resources, ResourcesServer}
 use trireme_proto::resources::v1::watch_event::Type;
 use trireme_proto::resources::v1::watch_request::Request as Command;
 
-use crate::fake::{ApiRequest, FakeServer, Shards, revision_of};
+use crate::fake::{ApiRequest, FakeServer, ShardFilter, revision_of};
 
 pub(crate) async fn serve(fake: FakeServer) -> SocketAddr {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -26,9 +26,9 @@ pub(crate) async fn serve(fake: FakeServer) -> SocketAddr {
 
 struct Service(FakeServer);
 
-type Boxed<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
+type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-fn failure(status: &trireme_machinery::status::Status) -> Status {
+fn to_grpc_status(status: &trireme_machinery::status::Status) -> Status {
     let details = serde_json::to_vec(status).unwrap();
     Status::with_details(tonic::Code::Aborted, status.message.clone(), details.into())
 }
@@ -48,9 +48,9 @@ fn convert(request: proto::Request, trace: String) -> ApiRequest {
     }
 }
 
-fn shards(request: &proto::Request) -> Shards {
+fn shards(request: &proto::Request) -> ShardFilter {
     let options: Value = serde_json::from_slice(&request.options).unwrap_or_default();
-    Shards::of(options["shardSelector"].as_str())
+    ShardFilter::parse(options["shardSelector"].as_str())
 }
 
 fn cause(trace: &str) -> Option<proto::Cause> {
@@ -66,8 +66,8 @@ fn cause(trace: &str) -> Option<proto::Cause> {
 
 #[tonic::async_trait]
 impl Resources for Service {
-    type ListStream = Boxed<proto::ListChunk>;
-    type WatchStream = Boxed<proto::WatchEvent>;
+    type ListStream = ResponseStream<proto::ListChunk>;
+    type WatchStream = ResponseStream<proto::WatchEvent>;
 
     async fn r#do(&self, request: Request<proto::Request>) -> Result<Response<proto::Answer>, Status> {
         let trace = request.metadata().get("traceparent").and_then(|t| t.to_str().ok()).unwrap_or_default().to_owned();
@@ -75,7 +75,7 @@ impl Resources for Service {
             request.metadata().get("authorization").and_then(|a| a.to_str().ok()).unwrap_or_default().to_owned();
         let mut api_request = convert(request.into_inner(), trace);
         api_request.authorization = authorization;
-        let (object, revision) = self.0.handle(api_request).map_err(|s| failure(&s))?;
+        let (object, revision) = self.0.handle(api_request).map_err(|s| to_grpc_status(&s))?;
         let body = serde_json::to_vec(&object).unwrap().into();
         Ok(Response::new(proto::Answer { body, revision, code: 200, ..Default::default() }))
     }
@@ -107,23 +107,25 @@ impl Resources for Service {
         &self,
         request: Request<Streaming<proto::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let (send, receive) = mpsc::channel(1);
-        tokio::spawn(follow(self.0.clone(), request.into_inner(), send));
-        Ok(Response::new(Box::pin(ReceiverStream::new(receive))))
+        let (sender, receiver) = mpsc::channel(1);
+        tokio::spawn(serve_watches(self.0.clone(), request.into_inner(), sender));
+        Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
 }
 
-type Out = mpsc::Sender<Result<proto::WatchEvent, Status>>;
+type EventSender = mpsc::Sender<Result<proto::WatchEvent, Status>>;
 
-async fn follow(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, out: Out) {
+async fn serve_watches(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, out: EventSender) {
     let (mut changed, mut disconnect, mut held) =
         (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
-    let mut open: HashMap<u64, (String, i64, Shards)> = HashMap::new();
+    let mut open: HashMap<u64, (String, i64, ShardFilter)> = HashMap::new();
     let mut awaiting_progress: Vec<u64> = Vec::new();
     loop {
-        let hold = *held.borrow_and_update();
+        let held_resource = *held.borrow_and_update();
         changed.mark_unchanged();
-        for (id, (resource, seen, shards)) in open.iter_mut().filter(|(_, (at, ..))| hold != Some(at.as_str())) {
+        for (id, (resource, seen, shards)) in
+            open.iter_mut().filter(|(_, (resource, ..))| held_resource != Some(resource.as_str()))
+        {
             if !send_new(&fake, *id, resource, seen, shards, &out).await {
                 return;
             }
@@ -131,7 +133,7 @@ async fn follow(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, 
         open.retain(|_, (_, seen, _)| *seen >= 0);
         for id in std::mem::take(&mut awaiting_progress) {
             let Some((resource, seen, shards)) = open.get_mut(&id) else { continue };
-            if hold == Some(resource.as_str()) {
+            if held_resource == Some(resource.as_str()) {
                 awaiting_progress.push(id);
                 continue;
             }
@@ -173,8 +175,15 @@ async fn follow(fake: FakeServer, mut requests: Streaming<proto::WatchRequest>, 
     }
 }
 
-async fn send_new(fake: &FakeServer, id: u64, resource: &str, seen: &mut i64, shards: &Shards, out: &Out) -> bool {
-    let events = match fake.since(*seen, resource) {
+async fn send_new(
+    fake: &FakeServer,
+    id: u64,
+    resource: &str,
+    seen: &mut i64,
+    shards: &ShardFilter,
+    out: &EventSender,
+) -> bool {
+    let events = match fake.events_since(*seen, resource) {
         Ok((events, _)) => events,
         Err(status) => {
             *seen = -1;
@@ -190,7 +199,7 @@ async fn send_new(fake: &FakeServer, id: u64, resource: &str, seen: &mut i64, sh
             _ => Type::Deleted,
         };
         *seen = change.revision;
-        if !shards.hold(resource, &change.object) {
+        if !shards.selects(resource, &change.object) {
             continue;
         }
         let event = proto::WatchEvent {

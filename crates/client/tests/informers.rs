@@ -39,7 +39,7 @@ async fn lists_then_watches(fixture: Fixture) {
     assert_eq!(informer.store().len(), 1);
     fixture.fake.put("configmaps", "default", "b", "2");
     fixture.fake.remove("configmaps", "default", "a");
-    poll::holds("b alone", || {
+    poll::holds("only b to remain", || {
         let store = informer.store();
         store.len() == 1 && store.find("default", "b").is_some()
     })
@@ -47,7 +47,7 @@ async fn lists_then_watches(fixture: Fixture) {
     .unwrap();
 }
 
-/// Replays events: every one must fit what came before.
+/// Replays events, and asserts that each is consistent with the earlier ones.
 fn replay(events: &mut Subscription<ConfigMap>, seen: &mut BTreeMap<ObjectKey, i64>) -> usize {
     let mut count = 0;
     while let Ok(event) = events.try_recv() {
@@ -57,7 +57,7 @@ fn replay(events: &mut Subscription<ConfigMap>, seen: &mut BTreeMap<ObjectKey, i
         match event.change {
             Change::Added(_) => assert_eq!(before, None, "{key} was added twice"),
             Change::Updated { old, new } => {
-                assert_eq!(before, Some(old.revision()), "{key}: a version is missing or doubled");
+                assert_eq!(before, Some(old.revision()), "{key}: a version is missing or duplicated");
                 assert!(new.revision() > old.revision(), "{key} went back in time");
             }
             Change::Deleted(_) => {
@@ -89,9 +89,9 @@ async fn sees_each_version_once_across_disconnects(fixture: Fixture) {
     }
     informer.reached(fixture.fake.revision()).await;
     count += replay(&mut events, &mut seen);
-    let (listed, _) = fixture.fake.list("configmaps", "");
-    assert_eq!(seen.len(), listed.len());
-    for (object, _) in listed {
+    let (objects, _) = fixture.fake.list("configmaps", "");
+    assert_eq!(seen.len(), objects.len());
+    for (object, _) in objects {
         let key = ObjectKey::new("default", object["metadata"]["name"].as_str().unwrap());
         assert_eq!(seen[&key].to_string(), object["metadata"]["resourceVersion"].as_str().unwrap());
     }

@@ -28,20 +28,21 @@ over_both_transports!(
     a_dead_worker_expires_despite_an_edited_holder,
 );
 
-const CLAIM: &str = "trireme-test-0";
+const LEASE_NAME: &str = "trireme-test-0";
 const DURATION: Duration = Duration::from_secs(3);
 
 fn settings() -> Settings {
-    Settings::single(CLAIM, "host").duration(DURATION)
+    Settings::single(LEASE_NAME, "host").duration(DURATION)
 }
 
 /// The holder and renewal time of each version of a Lease.
 fn history(fixture: &Fixture, name: &str) -> Vec<(String, jiff::Timestamp)> {
-    let (all, _) = fixture.fake.since(0, "leases").unwrap();
-    all.iter()
-        .filter(|one| one.object["metadata"]["name"] == name)
-        .map(|one| {
-            let spec = &one.object["spec"];
+    let (events, _) = fixture.fake.events_since(0, "leases").unwrap();
+    events
+        .iter()
+        .filter(|event| event.object["metadata"]["name"] == name)
+        .map(|event| {
+            let spec = &event.object["spec"];
             (spec["holderIdentity"].as_str().unwrap().to_owned(), spec["renewTime"].as_str().unwrap().parse().unwrap())
         })
         .collect()
@@ -54,9 +55,10 @@ async fn one_worker_holds_the_lease_until_it_releases_it(fixture: Fixture) {
     let second = ShardLease::start(&fixture.client, settings(), &second_tasks);
     // With fences, the holder renews a worker Lease of its own.
     let id = first.identity().rsplit_once('_').unwrap().1;
-    let alive = if fixture.transport == Transport::Grpc { format!("trireme-worker-{id}") } else { CLAIM.to_owned() };
-    poll::holds("the holder renews beyond the claim's duration", || {
-        let renewals = history(&fixture, &alive);
+    let heartbeat_lease =
+        if fixture.transport == Transport::Grpc { format!("trireme-worker-{id}") } else { LEASE_NAME.to_owned() };
+    poll::holds("the holder renews beyond the lease duration", || {
+        let renewals = history(&fixture, &heartbeat_lease);
         let last = renewals.last().unwrap().1;
         renewals.first().is_some_and(|first| last.duration_since(first.1).unsigned_abs() > DURATION * 3 / 2)
     })
@@ -67,7 +69,7 @@ async fn one_worker_holds_the_lease_until_it_releases_it(fixture: Fixture) {
     first_tasks.shutdown().await;
     timeout(TIMEOUT, second.entered("")).await.unwrap();
     // It was never taken over, and the release took effect without waiting for an expiry.
-    let mut holders: Vec<String> = history(&fixture, CLAIM).into_iter().map(|(holder, _)| holder).collect();
+    let mut holders: Vec<String> = history(&fixture, LEASE_NAME).into_iter().map(|(holder, _)| holder).collect();
     holders.dedup();
     holders.retain(|holder| !holder.is_empty());
     assert_eq!(holders, [first.identity(), second.identity()]);
@@ -77,21 +79,21 @@ async fn one_worker_holds_the_lease_until_it_releases_it(fixture: Fixture) {
 async fn an_expired_holder_is_replaced(fixture: Fixture) {
     // Reads count as continuous although their latency varies.
     fixture.fake.get_delay.send_replace(DURATION / 12);
-    replaced_after(fixture, DURATION).await;
+    check_takeover_after(fixture, DURATION).await;
 }
 
 async fn expiry_honors_the_holders_duration(fixture: Fixture) {
-    replaced_after(fixture, DURATION + Duration::from_secs(2)).await;
+    check_takeover_after(fixture, DURATION + Duration::from_secs(2)).await;
 }
 
 /// A holder with this lease duration stops renewing.
-async fn replaced_after(fixture: Fixture, duration: Duration) {
+async fn check_takeover_after(fixture: Fixture, duration: Duration) {
     // The first worker is disconnected permanently.
     let first_client = connect(fixture.transport, &fixture.fake).await;
     let dead = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let first = {
         let client = first_client.clone();
-        let _inside = dead.enter();
+        let _entered = dead.enter();
         ShardLease::start(&client, settings().duration(duration), &fixture.tasks)
     };
     let old = first.entered("").await.epoch();
@@ -104,26 +106,26 @@ async fn replaced_after(fixture: Fixture, duration: Duration) {
 }
 
 async fn a_former_holder_cannot_write(fixture: Fixture) {
-    let claim = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
-    let hold = claim.entered("").await;
-    let fence = hold.fence("test", "default/a");
+    let shard_lease = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
+    let guard = shard_lease.entered("").await;
+    let fence = guard.fence("test", "default/a");
     let maps = fixture.client.namespaced::<ConfigMap>("default");
     let map: ConfigMap = serde_json::from_value(json!({"metadata": {"name": "a"}})).unwrap();
     context::fenced(fence.clone(), maps.create(&PostParams::default(), &map)).await.unwrap();
     if fixture.transport == Transport::Rest {
-        // A foreign server does not know fences.
+        // Other API servers do not support fences.
         return;
     }
     // Another worker writes the record.
     let (leases, _) = fixture.fake.list("leases", "kube-system");
-    let record = leases.into_iter().map(|(l, _)| l).find(|l| l["metadata"]["name"] == CLAIM).unwrap();
+    let record = leases.into_iter().map(|(l, _)| l).find(|l| l["metadata"]["name"] == LEASE_NAME).unwrap();
     let mut moved = record.clone();
     moved["spec"]["holderIdentity"] = json!("other_worker");
     let request = ApiRequest {
         verb: "update".into(),
         resource: "leases".into(),
         namespace: "kube-system".into(),
-        name: CLAIM.into(),
+        name: LEASE_NAME.into(),
         body: moved,
         ..Default::default()
     };
@@ -131,12 +133,12 @@ async fn a_former_holder_cannot_write(fixture: Fixture) {
     let mut other = map.clone();
     other.metadata.name = Some("b".into());
     let rejected = context::fenced(fence.clone(), maps.create(&PostParams::default(), &other)).await.unwrap_err();
-    assert!(rejected.is_claim_lost() && !rejected.is_outcome_unknown());
-    claim.report_fenced_write();
-    timeout(TIMEOUT, hold.lost()).await.unwrap();
-    // The other has no Lease: it is taken back, in a later epoch.
-    let again = timeout(TIMEOUT, claim.entered("")).await.unwrap();
-    assert!(again.epoch() > fence.epoch);
+    assert!(rejected.is_lease_lost() && !rejected.is_outcome_unknown());
+    shard_lease.report_fenced_write();
+    timeout(TIMEOUT, guard.lost()).await.unwrap();
+    // The other worker has no Lease, so the shard is reacquired in a later epoch.
+    let reacquired = timeout(TIMEOUT, shard_lease.entered("")).await.unwrap();
+    assert!(reacquired.epoch() > fence.epoch);
 }
 
 const SHARDS: u32 = 6;
@@ -145,47 +147,50 @@ fn sharded() -> Settings {
     Settings::sharded("trireme-test", SHARDS, "host").duration(DURATION)
 }
 
-fn held(claim: &ShardLease) -> Vec<u32> {
-    claim.holdings().iter().map(|(shard, _)| shard).collect()
+fn held_shards(shard_lease: &ShardLease) -> Vec<u32> {
+    shard_lease.holdings().iter().map(|(shard, _)| shard).collect()
 }
 
 async fn shards_are_shared(fixture: Fixture) {
     let first = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
     if fixture.transport == Transport::Rest {
-        // A foreign server knows no fences: one leads, over everything.
+        // Other API servers do not support fences, so one leader holds everything.
         timeout(TIMEOUT, first.entered("")).await.unwrap();
-        assert_eq!((first.holdings().shards(), held(&first)), (1, vec![0]));
+        assert_eq!((first.holdings().shards(), held_shards(&first)), (1, vec![0]));
         return;
     }
-    poll::holds("the first has all", || held(&first).len() == SHARDS as usize).await.unwrap();
+    poll::holds("the first worker holds all shards", || held_shards(&first).len() == SHARDS as usize).await.unwrap();
     // Key counts determine the balance: one shard weighs as much as all others.
     first.report_key_counts((0..SHARDS).map(|shard| (shard, if shard == 2 { 500 } else { 100 })).collect());
     poll::holds("the keys are counted", || first.overview().workers.iter().any(|w| w.keys == 1000)).await.unwrap();
     let busy = first.entered("team-a").await;
     let tasks = Tasks::new(CancellationToken::new());
-    // The number of shards was decided by the first.
+    // The first worker fixed the number of shards.
     let second =
         ShardLease::start(&fixture.client, Settings::sharded("trireme-test", 99, "host").duration(DURATION), &tasks);
-    poll::holds("they share", || held(&second) == [2]).await.unwrap();
+    poll::holds("the second worker holds a shard", || held_shards(&second) == [2]).await.unwrap();
     assert_eq!(second.holdings().shards(), SHARDS);
     drop(busy);
     // A graceful shutdown releases everything.
     tasks.shutdown().await;
-    assert!(held(&second).is_empty());
-    poll::holds("the first has all again", || held(&first).len() == SHARDS as usize).await.unwrap();
+    assert!(held_shards(&second).is_empty());
+    poll::holds("the first worker holds all shards again", || held_shards(&first).len() == SHARDS as usize)
+        .await
+        .unwrap();
 }
 
 async fn the_overview_reports_holders(fixture: Fixture) {
-    let claim = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    timeout(TIMEOUT, claim.entered("team-a")).await.unwrap();
-    let shown = || {
-        let overview = serde_json::to_value(claim.overview()).unwrap();
+    let shard_lease = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    timeout(TIMEOUT, shard_lease.entered("team-a")).await.unwrap();
+    let is_reported_fully = || {
+        let overview = serde_json::to_value(shard_lease.overview()).unwrap();
         let shards = overview["shards"].as_array().unwrap().clone();
-        let all = shards.len() == claim.holdings().shards() as usize;
-        let is_reported = |shard: &serde_json::Value| shard["holder"] == claim.identity() && shard["since"].is_string();
-        all && shards.iter().all(is_reported) && overview["workers"][0]["shards"] == shards.len()
+        let is_complete = shards.len() == shard_lease.holdings().shards() as usize;
+        let is_reported =
+            |shard: &serde_json::Value| shard["holder"] == shard_lease.identity() && shard["since"].is_string();
+        is_complete && shards.iter().all(is_reported) && overview["workers"][0]["shards"] == shards.len()
     };
-    poll::holds("the overview lists the holders", shown).await.unwrap();
+    poll::holds("the overview lists the holders", is_reported_fully).await.unwrap();
 }
 
 async fn an_earlier_election_does_not_block_sharding(fixture: Fixture) {
@@ -193,10 +198,10 @@ async fn an_earlier_election_does_not_block_sharding(fixture: Fixture) {
     let before = ShardLease::start(&foreign, sharded(), &tasks);
     timeout(TIMEOUT, before.entered("")).await.unwrap();
     tasks.shutdown().await;
-    // Its Lease has the name of the group's, and stays.
+    // The election's Lease has the group's name, and is left behind.
     let after = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    let all = if fixture.transport == Transport::Rest { 1 } else { SHARDS };
-    poll::holds("all of it is held", || held(&after).len() == all as usize).await.unwrap();
+    let expected = if fixture.transport == Transport::Rest { 1 } else { SHARDS };
+    poll::holds("all shards are held", || held_shards(&after).len() == expected as usize).await.unwrap();
 }
 
 async fn a_cancelled_handover_starts_a_new_epoch(fixture: Fixture) {
@@ -205,34 +210,36 @@ async fn a_cancelled_handover_starts_a_new_epoch(fixture: Fixture) {
         return;
     }
     let first = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    poll::holds("the first has all", || held(&first).len() == SHARDS as usize).await.unwrap();
+    poll::holds("the first worker holds all shards", || held_shards(&first).len() == SHARDS as usize).await.unwrap();
     let before = first.holdings();
     // Start an operation in every shard.
     let mut busy = Vec::new();
     for shard in 0..SHARDS {
-        let namespace_in =
-            (0..).map(|n| format!("team-{n}")).find(|namespace_in| before.shard_of(namespace_in) == shard).unwrap();
-        busy.push(first.entered(&namespace_in).await);
+        let namespace =
+            (0..).map(|n| format!("team-{n}")).find(|namespace| before.shard_of(namespace) == shard).unwrap();
+        busy.push(first.entered(&namespace).await);
     }
     let tasks = Tasks::new(CancellationToken::new());
     let second = ShardLease::start(&fixture.client, sharded(), &tasks);
-    poll::holds("a handover has started", || held(&first).len() < SHARDS as usize).await.unwrap();
-    let leaving = (0..SHARDS).find(|shard| first.holdings().epoch(*shard).is_none()).unwrap();
+    poll::holds("a handover has started", || held_shards(&first).len() < SHARDS as usize).await.unwrap();
+    let draining = (0..SHARDS).find(|shard| first.holdings().epoch(*shard).is_none()).unwrap();
     tasks.shutdown().await;
-    assert!(held(&second).is_empty());
-    poll::holds("the first has all again", || held(&first).len() == SHARDS as usize).await.unwrap();
+    assert!(held_shards(&second).is_empty());
+    poll::holds("the first worker holds all shards again", || held_shards(&first).len() == SHARDS as usize)
+        .await
+        .unwrap();
     // Without a new epoch, a controller would never reconcile the keys that it dropped.
-    assert!(first.holdings().epoch(leaving) > before.epoch(leaving));
+    assert!(first.holdings().epoch(draining) > before.epoch(draining));
 }
 
 /// Patches a Lease, as a user might.
-fn change(fixture: &Fixture, lease: &str, change: &Value) {
+fn patch_lease(fixture: &Fixture, lease: &str, patch: &Value) {
     let request = ApiRequest {
         verb: "patch".into(),
         resource: "leases".into(),
         namespace: "kube-system".into(),
         name: lease.into(),
-        body: change.clone(),
+        body: patch.clone(),
         ..Default::default()
     };
     fixture.fake.handle(request).unwrap();
@@ -255,44 +262,44 @@ fn shards(value: &str) -> Value {
 }
 
 /// The name of the worker Lease of a worker that uses fences.
-fn worker_lease(claim: &ShardLease) -> String {
-    format!("trireme-worker-{}", claim.identity().rsplit_once('_').unwrap().1)
+fn worker_lease(shard_lease: &ShardLease) -> String {
+    format!("trireme-worker-{}", shard_lease.identity().rsplit_once('_').unwrap().1)
 }
 
 /// Whether the worker holds all `shards` shards, and every Lease agrees.
-fn is_consistent(fixture: &Fixture, claim: &ShardLease, shards: u32) -> bool {
+fn is_consistent(fixture: &Fixture, shard_lease: &ShardLease, shards: u32) -> bool {
     let (leases, _) = fixture.fake.list("leases", "kube-system");
     let find = |name: &str, role: &str| {
         let labels = json!({"trireme.dev/claims": "trireme-test", "trireme.dev/lease": role});
         let mut leases = leases.iter().map(|(lease, _)| lease);
         leases.find(|lease| lease["metadata"]["name"] == name && lease["metadata"]["labels"] == labels)
     };
-    let is_its = |lease: &&Value| lease["spec"]["holderIdentity"] == claim.identity();
-    let holdings = claim.holdings();
+    let has_holder = |lease: &&Value| lease["spec"]["holderIdentity"] == shard_lease.identity();
+    let holdings = shard_lease.holdings();
     let is_held = |shard: u32| {
         let keys = Range::of(shard, shards).unwrap().to_string();
-        find(&format!("trireme-test-{shard}"), "claim").filter(is_its).is_some_and(|record| {
+        find(&format!("trireme-test-{shard}"), "claim").filter(has_holder).is_some_and(|record| {
             record["metadata"]["annotations"][SELECTOR] == keys && holdings.epoch(shard) == Some(revision_of(record))
         })
     };
     let text = shards.to_string();
-    let number = |lease: &Value| lease["metadata"]["annotations"]["trireme.dev/shards"] == text;
-    find("trireme-test", "shards").is_some_and(number)
-        && find(&worker_lease(claim), "worker").filter(is_its).is_some()
-        && held(claim) == (0..shards).collect::<Vec<_>>()
+    let has_shard_count = |lease: &Value| lease["metadata"]["annotations"]["trireme.dev/shards"] == text;
+    find("trireme-test", "shards").is_some_and(has_shard_count)
+        && find(&worker_lease(shard_lease), "worker").filter(has_holder).is_some()
+        && held_shards(shard_lease) == (0..shards).collect::<Vec<_>>()
         && (0..shards).all(is_held)
 }
 
 async fn edited_leases_are_rewritten(fixture: Fixture) {
     if fixture.transport == Transport::Rest {
-        // There is one Lease, and its holder writes it all the time.
+        // There is only one Lease, which its holder rewrites at every renewal.
         return;
     }
-    let claim = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    poll::holds("all is held", || is_consistent(&fixture, &claim, SHARDS)).await.unwrap();
-    let worker = worker_lease(&claim);
-    let same_id = format!("x_{}", claim.identity().rsplit_once('_').unwrap().1);
-    let changes = [
+    let shard_lease = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
+    poll::holds("all shards are held", || is_consistent(&fixture, &shard_lease, SHARDS)).await.unwrap();
+    let worker = worker_lease(&shard_lease);
+    let same_id = format!("x_{}", shard_lease.identity().rsplit_once('_').unwrap().1);
+    let patches = [
         ("trireme-test-0", role("x")),
         ("trireme-test-1", role("shards")),
         ("trireme-test-2", role("worker")),
@@ -310,54 +317,54 @@ async fn edited_leases_are_rewritten(fixture: Fixture) {
         ("trireme-test", shards("4")),
         ("trireme-test", shards("6")),
     ];
-    for (lease, changed) in changes {
-        change(&fixture, lease, &changed);
-        let number = if changed == shards("4") { 4 } else { SHARDS };
-        let what = format!("{lease} after {changed}");
-        poll::holds(&what, || is_consistent(&fixture, &claim, number)).await.unwrap();
+    for (lease, patch) in patches {
+        patch_lease(&fixture, lease, &patch);
+        let shard_count = if patch == shards("4") { 4 } else { SHARDS };
+        let description = format!("{lease} after {patch}");
+        poll::holds(&description, || is_consistent(&fixture, &shard_lease, shard_count)).await.unwrap();
     }
 }
 
 async fn an_edited_single_lease_is_reacquired(fixture: Fixture) {
-    let claim = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
-    for changed in [role("x"), group("x")] {
-        let before = timeout(TIMEOUT, claim.entered("")).await.unwrap();
-        change(&fixture, CLAIM, &changed);
+    let shard_lease = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
+    for patch in [role("x"), group("x")] {
+        let before = timeout(TIMEOUT, shard_lease.entered("")).await.unwrap();
+        patch_lease(&fixture, LEASE_NAME, &patch);
         if fixture.transport == Transport::Grpc {
             timeout(TIMEOUT, before.lost()).await.unwrap();
-            assert!(timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch() > before.epoch());
+            assert!(timeout(TIMEOUT, shard_lease.entered("")).await.unwrap().epoch() > before.epoch());
         }
     }
 }
 
 async fn a_dead_worker_expires_despite_an_edited_holder(fixture: Fixture) {
     if fixture.transport == Transport::Rest {
-        // Workers have no Leases there.
+        // Workers have no Leases of their own over REST.
         return;
     }
     let client = connect(fixture.transport, &fixture.fake).await;
     let process = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     let dead = {
-        let _inside = process.enter();
+        let _entered = process.enter();
         ShardLease::start(&client, sharded(), &fixture.tasks)
     };
-    poll::holds("the first has all", || held(&dead).len() == SHARDS as usize).await.unwrap();
+    poll::holds("the first worker holds all shards", || held_shards(&dead).len() == SHARDS as usize).await.unwrap();
     process.shutdown_background();
-    change(&fixture, &worker_lease(&dead), &holder("x"));
+    patch_lease(&fixture, &worker_lease(&dead), &holder("x"));
     let next = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    poll::holds("the next has all", || is_consistent(&fixture, &next, SHARDS)).await.unwrap();
+    poll::holds("the next worker holds all shards", || is_consistent(&fixture, &next, SHARDS)).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_election_yields_to_fenced_workers() {
     let fixture = Fixture::new(Transport::Rest).await;
     let elected = ShardLease::start(&fixture.client, sharded(), &fixture.tasks);
-    let hold = timeout(TIMEOUT, elected.entered("")).await.unwrap();
+    let guard = timeout(TIMEOUT, elected.entered("")).await.unwrap();
     let tasks = Tasks::new(CancellationToken::new());
     let fenced = ShardLease::start(&connect(Transport::Grpc, &fixture.fake).await, sharded(), &tasks);
-    timeout(TIMEOUT, hold.lost()).await.unwrap();
-    poll::holds("the other has all shards", || held(&fenced).len() == SHARDS as usize).await.unwrap();
-    assert!(held(&elected).is_empty());
+    timeout(TIMEOUT, guard.lost()).await.unwrap();
+    poll::holds("the fenced worker holds all shards", || held_shards(&fenced).len() == SHARDS as usize).await.unwrap();
+    assert!(held_shards(&elected).is_empty());
     tasks.shutdown().await;
     timeout(TIMEOUT, elected.entered("")).await.unwrap();
 }

@@ -15,7 +15,7 @@ mod restarts;
 mod shards;
 mod synced;
 mod terms;
-mod unreadable;
+mod undecodable;
 mod verbs;
 mod workqueue_metrics;
 

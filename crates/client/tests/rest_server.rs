@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::sync::mpsc;
 use trireme_machinery::status::Status;
 
-use crate::fake::{ApiRequest, FakeServer, Shards};
+use crate::fake::{ApiRequest, FakeServer, ShardFilter};
 
 type Body = BoxBody<Bytes, Infallible>;
 
@@ -42,7 +42,7 @@ fn json_response(code: u16, value: &Value) -> http::Response<Body> {
     http::Response::builder().status(code).body(body).unwrap()
 }
 
-fn failure(status: &Status) -> http::Response<Body> {
+fn error_response(status: &Status) -> http::Response<Body> {
     json_response(status.code(), &serde_json::to_value(status).unwrap())
 }
 
@@ -65,11 +65,11 @@ async fn handle_http(fake: &FakeServer, request: http::Request<Incoming>) -> htt
     api_request.subresource = parts.get(2).copied().unwrap_or_default().into();
     match (head.method.as_str(), api_request.name.is_empty()) {
         ("GET", true) if query.contains_key("watch") => {
-            fake.open().await;
+            fake.open_watch().await;
             return watch(fake.clone(), api_request.resource, &query);
         }
         ("GET", true) => {
-            let shards = Shards::of(query.get("shardSelector").map(String::as_str));
+            let shards = ShardFilter::parse(query.get("shardSelector").map(String::as_str));
             let (items, revision) = fake.serve_list(&api_request.resource, &api_request.namespace, &shards).await;
             let items: Vec<Value> = items.into_iter().map(|(object, _)| object).collect();
             return json_response(200, &json!({"metadata": {"resourceVersion": revision.to_string()}, "items": items}));
@@ -95,28 +95,28 @@ async fn handle_http(fake: &FakeServer, request: http::Request<Incoming>) -> htt
     }
     match fake.handle(api_request) {
         Ok((object, _)) => json_response(200, &object),
-        Err(status) => failure(&status),
+        Err(status) => error_response(&status),
     }
 }
 
 fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) -> http::Response<Body> {
     let mut seen: i64 = query["resourceVersion"].parse().unwrap();
-    let shards = Shards::of(query.get("shardSelector").map(String::as_str));
-    let (send, receive) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
+    let shards = ShardFilter::parse(query.get("shardSelector").map(String::as_str));
+    let (sender, receiver) = mpsc::channel::<Result<Frame<Bytes>, Infallible>>(1);
     tokio::spawn(async move {
         let (mut changed, mut disconnect, mut held) =
             (fake.changed.subscribe(), fake.disconnect.subscribe(), fake.held.subscribe());
         loop {
             let _ = held.wait_for(|held| *held != Some(resource.as_str())).await;
             changed.mark_unchanged();
-            let lines = match fake.since(seen, &resource) {
+            let lines = match fake.events_since(seen, &resource) {
                 Ok((events, _)) => {
                     events.into_iter().map(|h| (h.revision, json!({"type": h.kind, "object": h.object}))).collect()
                 }
                 Err(status) => vec![(-1, json!({"type": "ERROR", "object": status}))],
             };
             for (revision, line) in lines {
-                if revision >= 0 && !shards.hold(&resource, &line["object"]) {
+                if revision >= 0 && !shards.selects(&resource, &line["object"]) {
                     seen = revision;
                     continue;
                 }
@@ -124,7 +124,7 @@ fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) ->
                 // Split the line, so that the client must reassemble it.
                 let middle = text.len() / 2;
                 for part in [text.slice(..middle), text.slice(middle..)] {
-                    if send.send(Ok(Frame::data(part))).await.is_err() {
+                    if sender.send(Ok(Frame::data(part))).await.is_err() {
                         return;
                     }
                 }
@@ -136,10 +136,10 @@ fn watch(fake: FakeServer, resource: String, query: &HashMap<String, String>) ->
             tokio::select! {
                 _ = changed.changed() => {}
                 _ = disconnect.changed() => return,
-                () = send.closed() => return,
+                () = sender.closed() => return,
             }
         }
     });
-    let stream = tokio_stream::wrappers::ReceiverStream::new(receive);
+    let stream = tokio_stream::wrappers::ReceiverStream::new(receiver);
     http::Response::new(StreamBody::new(stream).boxed())
 }

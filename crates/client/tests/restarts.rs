@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use trireme_client::leases::Settings;
 use trireme_client::{
-    Action, Controller, ControllerHandle, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Wakes,
+    Action, Controller, ControllerHandle, Informer, Object, ObjectKey, ReconcileError, Reconciler, ShardLease, Triggers,
 };
 use trireme_testkit::poll::{self, TIMEOUT};
 
@@ -23,12 +23,12 @@ over_both_transports!(
 
 /// Counts the reconciliations that have started. Those of keys named "slow…" hang until the gate is opened.
 #[derive(Default)]
-pub(crate) struct Gated {
+pub(crate) struct GatedReconciler {
     started: Mutex<BTreeMap<String, usize>>,
     open: watch::Sender<bool>,
 }
 
-impl Gated {
+impl GatedReconciler {
     pub(crate) fn started(&self, name: &str) -> usize {
         self.started.lock().unwrap().get(name).copied().unwrap_or_default()
     }
@@ -39,7 +39,7 @@ impl Gated {
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Gated {
+impl Reconciler for GatedReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         *self.started.lock().unwrap().entry(key.name.clone()).or_default() += 1;
         if key.name.starts_with("slow") {
@@ -52,10 +52,14 @@ impl Reconciler for Gated {
     }
 }
 
-/// Runs a controller of the stage's ConfigMaps.
-pub(crate) fn start(fixture: &Fixture, controller: Controller, workers: usize) -> (ControllerHandle, Arc<Gated>) {
+/// Runs a controller of the fixture's ConfigMaps.
+pub(crate) fn start(
+    fixture: &Fixture,
+    controller: Controller,
+    workers: usize,
+) -> (ControllerHandle, Arc<GatedReconciler>) {
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let reconciler = Arc::new(Gated::default());
+    let reconciler = Arc::new(GatedReconciler::default());
     let (handle, running) = controller.watch(&maps, |map| vec![map.key()]).start(workers, reconciler.clone());
     fixture.tasks.spawn("controller", running);
     (handle, reconciler)
@@ -70,7 +74,7 @@ async fn queued_keys_survive_a_restart(fixture: Fixture) {
     // No resync would find these keys, since they have no object.
     let names = ["first", "second", "third"];
     for name in names {
-        external.add(ObjectKey::new("default", name), Wakes::default());
+        external.add(ObjectKey::new("default", name), Triggers::default());
     }
     poll::holds("the keys are handed over", || external.is_empty()).await.unwrap();
 

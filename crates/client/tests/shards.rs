@@ -36,32 +36,32 @@ over_both_transports!(
 const SHARDS: u32 = 4;
 
 /// A lease whose holdings the test sets.
-struct Held {
+struct FakeLease {
     state: watch::Sender<Arc<Holdings>>,
     lease: ShardLease,
-    now: BTreeMap<u32, i64>,
+    epochs: BTreeMap<u32, i64>,
 }
 
-impl Held {
+impl FakeLease {
     fn new(shards: &[(u32, i64)]) -> Self {
-        let now: BTreeMap<u32, i64> = shards.iter().copied().collect();
-        let (state, receiver) = watch::channel(Arc::new(Holdings::new(SHARDS, now.clone())));
-        Self { state, lease: ShardLease::holding(receiver), now }
+        let epochs: BTreeMap<u32, i64> = shards.iter().copied().collect();
+        let (state, receiver) = watch::channel(Arc::new(Holdings::new(SHARDS, epochs.clone())));
+        Self { state, lease: ShardLease::holding(receiver), epochs }
     }
 
     fn set(&mut self, shard: u32, epoch: Option<i64>) {
         match epoch {
-            Some(epoch) => self.now.insert(shard, epoch),
-            None => self.now.remove(&shard),
+            Some(epoch) => self.epochs.insert(shard, epoch),
+            None => self.epochs.remove(&shard),
         };
-        self.state.send_replace(Arc::new(Holdings::new(SHARDS, self.now.clone())));
+        self.state.send_replace(Arc::new(Holdings::new(SHARDS, self.epochs.clone())));
     }
 }
 
 /// The `n`th namespace of a shard.
 fn namespace_in(shard: u32, n: usize) -> String {
-    let all = Holdings::new(SHARDS, []);
-    (0..).map(|n| format!("team-{n}")).filter(|name| all.shard_of(name) == shard).nth(n).unwrap()
+    let holdings = Holdings::new(SHARDS, []);
+    (0..).map(|n| format!("team-{n}")).filter(|name| holdings.shard_of(name) == shard).nth(n).unwrap()
 }
 
 fn names(store: &Store<ConfigMap>) -> BTreeSet<String> {
@@ -80,15 +80,15 @@ async fn caches_only_held_shards(fixture: Fixture) {
     for shard in 0..SHARDS {
         fixture.fake.put("configmaps", &namespace_in(shard, 0), "a", "1");
     }
-    let mut held = Held::new(&[]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
+    let mut fake_lease = FakeLease::new(&[]);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
     let store = informer.store();
     // An informer without shards releases its waiters at once.
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
     assert_eq!((fixture.fake.lists(), store.len()), (0, 0), "no request is made");
-    held.set(1, Some(fixture.fake.revision()));
-    held.set(3, Some(fixture.fake.revision()));
+    fake_lease.set(1, Some(fixture.fake.revision()));
+    fake_lease.set(3, Some(fixture.fake.revision()));
     let expected =
         |shards: &[u32]| shards.iter().map(|shard| format!("{}/a", namespace_in(*shard, 0))).collect::<BTreeSet<_>>();
     poll::holds("both shards", || names(&store) == expected(&[1, 3])).await.unwrap();
@@ -96,12 +96,12 @@ async fn caches_only_held_shards(fixture: Fixture) {
     fixture.fake.put("configmaps", &namespace_in(3, 0), "b", "1");
     timeout(TIMEOUT, informer.reached(fixture.fake.revision())).await.unwrap();
     assert_eq!(store.len(), 3);
-    held.set(3, None);
+    fake_lease.set(3, None);
     poll::holds("only the remaining shard's objects", || names(&store) == expected(&[1])).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert_eq!(names(&store), expected(&[1]));
-    held.set(1, None);
-    poll::holds("nothing", || store.is_empty()).await.unwrap();
+    fake_lease.set(1, None);
+    poll::holds("an empty store", || store.is_empty()).await.unwrap();
 }
 
 async fn a_lost_shard_is_dropped_while_a_watch_opens(fixture: Fixture) {
@@ -112,18 +112,18 @@ async fn a_lost_shard_is_dropped_while_a_watch_opens(fixture: Fixture) {
     for shard in 0..2 {
         fixture.fake.put("configmaps", &namespace_in(shard, 0), "a", "1");
     }
-    let mut held = Held::new(&[(0, 1), (1, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
+    let mut fake_lease = FakeLease::new(&[(0, 1), (1, 1)]);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
     let store = informer.store();
     poll::holds("both shards, watched", || store.len() == 2 && fixture.fake.watch_opens() == 1).await.unwrap();
-    fixture.fake.stuck.send_replace(true);
+    fixture.fake.watches_blocked.send_replace(true);
     fixture.fake.disconnect();
     poll::holds("the next watch", || fixture.fake.watch_opens() == 2).await.unwrap();
-    held.set(1, None);
+    fake_lease.set(1, None);
     poll::holds("only the remaining shard's objects", || store.len() == 1).await.unwrap();
-    fixture.fake.stuck.send_replace(false);
+    fixture.fake.watches_blocked.send_replace(false);
     fixture.fake.put("configmaps", &namespace_in(0, 0), "b", "1");
-    poll::holds("the watch goes on", || store.len() == 2).await.unwrap();
+    poll::holds("the watch continues", || store.len() == 2).await.unwrap();
 }
 
 async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
@@ -131,13 +131,13 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
     for name in ["stays", "changes", "goes", "comes-and-goes"] {
         fixture.fake.put("configmaps", &new, name, "1");
     }
-    let mut held = Held::new(&[(0, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
+    let mut fake_lease = FakeLease::new(&[(0, 1)]);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
     let (store, mut events) = (informer.store(), informer.subscribe());
     informer.synced().await;
     let lists = fixture.fake.lists();
     fixture.fake.hold_lists(true);
-    held.set(1, Some(fixture.fake.revision()));
+    fake_lease.set(1, Some(fixture.fake.revision()));
     poll::holds("the list", || fixture.fake.lists() > lists).await.unwrap();
     // The list response is in flight while these writes happen.
     fixture.fake.put("configmaps", &new, "changes", "2");
@@ -147,7 +147,7 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
     poll::holds("an event of the other shard", || store.find(&old, "a").is_some()).await.unwrap();
     assert_eq!(store.len(), 1);
     fixture.fake.hold_lists(false);
-    poll::holds("all of it", || store.find(&new, "late").is_some()).await.unwrap();
+    poll::holds("the new shard's objects", || store.find(&new, "late").is_some()).await.unwrap();
     timeout(TIMEOUT, informer.refresh()).await.unwrap();
     assert!(store.find(&new, "goes").is_none() && store.len() == 5);
     assert_eq!(text(&store.find(&new, "changes").unwrap()), "2");
@@ -162,8 +162,8 @@ async fn listing_a_new_shard_does_not_block_the_others(fixture: Fixture) {
 
 async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     let (old, new) = (namespace_in(0, 0), namespace_in(1, 0));
-    let mut held = Held::new(&[(0, 1)]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
+    let mut fake_lease = FakeLease::new(&[(0, 1)]);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
     let (store, mut events) = (informer.store(), informer.subscribe());
     informer.synced().await;
     // The watch is blocked. An object in the new shard is created, changed and deleted before the list.
@@ -174,14 +174,14 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     fixture.fake.remove("configmaps", &new, "ghost");
     fixture.fake.put("configmaps", &new, "a", "1");
     fixture.fake.put("configmaps", &old, "a", "1");
-    held.set(1, Some(fixture.fake.revision()));
+    fake_lease.set(1, Some(fixture.fake.revision()));
     poll::holds("the new shard", || store.find(&new, "a").is_some()).await.unwrap();
-    let mut late = pin!(informer.reached(fixture.fake.revision()));
+    let mut catch_up = pin!(informer.reached(fixture.fake.revision()));
     if fixture.transport == Transport::Grpc {
-        assert!(futures::poll!(&mut late).is_pending(), "the old one is behind");
+        assert!(futures::poll!(&mut catch_up).is_pending(), "the old shard's watch is behind");
     }
     fixture.fake.release();
-    timeout(TIMEOUT, late).await.unwrap();
+    timeout(TIMEOUT, catch_up).await.unwrap();
     assert!(store.find(&old, "a").is_some() && store.len() == 2);
     while let Ok(event) = events.try_recv() {
         assert_eq!(
@@ -195,28 +195,28 @@ async fn acquires_a_shard_while_the_watch_lags_or_expires(fixture: Fixture) {
     fixture.fake.remove("configmaps", &old, "a");
     fixture.fake.put("configmaps", &namespace_in(2, 0), "a", "1");
     fixture.fake.compact();
-    held.set(2, Some(fixture.fake.revision()));
-    held.set(1, None);
-    held.set(1, Some(fixture.fake.revision()));
+    fake_lease.set(2, Some(fixture.fake.revision()));
+    fake_lease.set(1, None);
+    fake_lease.set(1, Some(fixture.fake.revision()));
     fixture.fake.disconnect();
     fixture.fake.release();
     let expected: BTreeSet<_> = [1, 2].map(|shard| format!("{}/a", namespace_in(shard, 0))).into();
-    poll::holds("what is there", || names(&store) == expected).await.unwrap();
+    poll::holds("the store matches the server", || names(&store) == expected).await.unwrap();
 }
 
 async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
-    let mut held = Held::new(&[]);
-    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
+    let mut fake_lease = FakeLease::new(&[]);
+    let informer = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
     let mut events = informer.subscribe();
-    let mut known: BTreeMap<ObjectKey, i64> = BTreeMap::new();
+    let mut replayed: BTreeMap<ObjectKey, i64> = BTreeMap::new();
     for round in 0..400u32 {
         let shard = rand::random_range(0..SHARDS);
         let namespace = namespace_in(shard, rand::random_range(0..2));
         let name = format!("m{}", rand::random_range(0..3));
         match rand::random_range(0..10) {
             0 => fixture.fake.remove("configmaps", &namespace, &name),
-            1 if held.now.contains_key(&shard) => held.set(shard, None),
-            1 | 2 => held.set(shard, Some(fixture.fake.revision())),
+            1 if fake_lease.epochs.contains_key(&shard) => fake_lease.set(shard, None),
+            1 | 2 => fake_lease.set(shard, Some(fixture.fake.revision())),
             3 if round % 5 == 0 => fixture.fake.disconnect(),
             4 if round % 10 == 0 => fixture.fake.compact(),
             _ => fixture.fake.put("configmaps", &namespace, &name, &round.to_string()),
@@ -225,33 +225,35 @@ async fn sees_each_version_once_while_shards_move(fixture: Fixture) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
     }
-    if held.now.is_empty() {
-        held.set(0, Some(fixture.fake.revision()));
+    if fake_lease.epochs.is_empty() {
+        fake_lease.set(0, Some(fixture.fake.revision()));
     }
-    let (all, _) = fixture.fake.list("configmaps", "");
-    let all = all.into_iter().map(|(object, _)| serde_json::from_value::<ConfigMap>(object).unwrap());
-    let expected: BTreeMap<_, _> =
-        all.filter(|map| held.now.contains_key(&shard_of(map))).map(|map| (map.key(), map.revision())).collect();
+    let (objects, _) = fixture.fake.list("configmaps", "");
+    let objects = objects.into_iter().map(|(object, _)| serde_json::from_value::<ConfigMap>(object).unwrap());
+    let expected: BTreeMap<_, _> = objects
+        .filter(|map| fake_lease.epochs.contains_key(&shard_of(map)))
+        .map(|map| (map.key(), map.revision()))
+        .collect();
     let store = informer.store();
     let seen = || store.list().iter().map(|map| (map.key(), map.revision())).collect::<BTreeMap<_, _>>();
-    poll::holds("what is there in the end", || seen() == expected).await.unwrap();
+    poll::holds("the store matches the server", || seen() == expected).await.unwrap();
     while let Ok(event) = events.try_recv() {
         let key = event.change.object().key();
         match event.change {
-            Change::Added(new) => assert_eq!(known.insert(key, new.revision()), None),
+            Change::Added(new) => assert_eq!(replayed.insert(key, new.revision()), None),
             Change::Updated { old, new } => {
                 assert!(new.revision() > old.revision(), "{key} went back in time");
-                assert_eq!(known.insert(key, new.revision()), Some(old.revision()));
+                assert_eq!(replayed.insert(key, new.revision()), Some(old.revision()));
             }
-            Change::Deleted(_) => assert!(known.remove(&key).is_some(), "{key} was deleted twice"),
+            Change::Deleted(_) => assert!(replayed.remove(&key).is_some(), "{key} was deleted twice"),
         }
     }
-    assert_eq!(known, expected, "the events match the store");
+    assert_eq!(replayed, expected, "the events match the store");
 }
 
 /// Records its reconciliations. For a ConfigMap whose text starts with "wait", it then creates a Secret named after
 /// that.
-struct Copies {
+struct RecordingReconciler {
     client: trireme_client::Client,
     maps: Store<ConfigMap>,
     reconciles: Mutex<Vec<(ObjectKey, Option<String>)>>,
@@ -260,7 +262,7 @@ struct Copies {
     results: Mutex<Vec<Result<(), Error>>>,
 }
 
-impl Copies {
+impl RecordingReconciler {
     fn new(fixture: &Fixture, maps: &Informer<ConfigMap>) -> Arc<Self> {
         let (reconciles, results) = (Mutex::default(), Mutex::default());
         let gate = watch::Sender::new(String::new());
@@ -273,7 +275,7 @@ impl Copies {
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Copies {
+impl Reconciler for RecordingReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let text = self.maps.get(key).map(|map| text(&map).to_owned());
         self.reconciles.lock().push((key.clone(), text.clone()));
@@ -282,66 +284,70 @@ impl Reconciler for Copies {
             let _ = self.gate.subscribe().wait_for(|gate| *gate == text).await;
             // Its object must still be cached.
             let seen = self.maps.get(key).is_some();
-            let copy: Secret = serde_json::from_value(json!({"metadata": {"name": format!("{text}-{seen}")}})).unwrap();
-            let created = self.client.namespaced::<Secret>(&key.namespace).create(&PostParams::default(), &copy).await;
+            let secret: Secret =
+                serde_json::from_value(json!({"metadata": {"name": format!("{text}-{seen}")}})).unwrap();
+            let created =
+                self.client.namespaced::<Secret>(&key.namespace).create(&PostParams::default(), &secret).await;
             self.results.lock().push(created.map(drop));
         }
         Ok(Action::Done)
     }
 }
 
-fn start(fixture: &Fixture, lease: &ShardLease, workers: usize) -> Arc<Copies> {
+fn start(fixture: &Fixture, lease: &ShardLease, workers: usize) -> Arc<RecordingReconciler> {
     let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
-    let copies = Copies::new(fixture, &maps);
+    let reconciler = RecordingReconciler::new(fixture, &maps);
     let controller = Controller::new("copies").watch(&maps, |map| vec![map.key()]).lease(lease);
-    fixture.tasks.spawn("copies", controller.run(workers, copies.clone()));
-    copies
+    fixture.tasks.spawn("copies", controller.run(workers, reconciler.clone()));
+    reconciler
 }
 
 async fn reconciles_only_held_and_synced_shards(fixture: Fixture) {
     let (a, b) = (namespace_in(0, 0), namespace_in(1, 0));
     fixture.fake.put("configmaps", &a, "m", "1");
     fixture.fake.put("configmaps", &b, "m", "1");
-    let mut held = Held::new(&[(0, 1)]);
-    let copies = start(&fixture, &held.lease, 2);
-    poll::holds("the shard that is held", || copies.reconciles(&a) == 1).await.unwrap();
+    let mut fake_lease = FakeLease::new(&[(0, 1)]);
+    let reconciler = start(&fixture, &fake_lease.lease, 2);
+    poll::holds("the shard that is held", || reconciler.reconciles(&a) == 1).await.unwrap();
     fixture.fake.hold_lists(true);
     let lists = fixture.fake.lists();
-    held.set(1, Some(fixture.fake.revision()));
-    poll::holds("the list of the other", || fixture.fake.lists() > lists).await.unwrap();
+    fake_lease.set(1, Some(fixture.fake.revision()));
+    poll::holds("the second shard's list", || fixture.fake.lists() > lists).await.unwrap();
     fixture.fake.put("configmaps", &a, "m", "2");
-    poll::holds("the first goes on", || copies.reconciles(&a) == 2).await.unwrap();
-    assert_eq!(copies.reconciles(&b), 0, "no reconcile before the shard is listed");
+    poll::holds("the first shard is still reconciled", || reconciler.reconciles(&a) == 2).await.unwrap();
+    assert_eq!(reconciler.reconciles(&b), 0, "no reconcile before the shard is listed");
     fixture.fake.hold_lists(false);
-    poll::holds("the other", || copies.reconciles(&b) == 1).await.unwrap();
+    poll::holds("the second shard is reconciled", || reconciler.reconciles(&b) == 1).await.unwrap();
     // After reacquiring a shard, all of its keys are reconciled, and no others.
-    held.set(1, Some(fixture.fake.revision() + 1));
-    poll::holds("the next term", || copies.reconciles(&b) == 2).await.unwrap();
-    held.set(1, None);
+    fake_lease.set(1, Some(fixture.fake.revision() + 1));
+    poll::holds("the next term", || reconciler.reconciles(&b) == 2).await.unwrap();
+    fake_lease.set(1, None);
     fixture.fake.put("configmaps", &b, "m", "2");
     fixture.fake.put("configmaps", &a, "m", "3");
-    poll::holds("the first alone", || copies.reconciles(&a) == 3).await.unwrap();
-    assert_eq!(copies.reconciles(&b), 2);
-    assert!(copies.reconciles.lock().iter().all(|(_, text)| text.is_some()), "no reconcile ran in a lost shard");
+    poll::holds("only the first shard is reconciled", || reconciler.reconciles(&a) == 3).await.unwrap();
+    assert_eq!(reconciler.reconciles(&b), 2);
+    assert!(reconciler.reconciles.lock().iter().all(|(_, text)| text.is_some()), "no reconcile ran in a lost shard");
 }
 
 async fn losing_a_shard_aborts_only_its_reconciles(fixture: Fixture) {
     let (a, b) = (namespace_in(0, 0), namespace_in(1, 0));
     fixture.fake.put("configmaps", &a, "m", "wait-a");
     fixture.fake.put("configmaps", &b, "m", "wait-b");
-    let mut held = Held::new(&[(0, 1), (1, 1)]);
-    let copies = start(&fixture, &held.lease, 2);
-    poll::holds("both run", || copies.reconciles(&a) + copies.reconciles(&b) == 2).await.unwrap();
-    held.set(0, None);
+    let mut fake_lease = FakeLease::new(&[(0, 1), (1, 1)]);
+    let reconciler = start(&fixture, &fake_lease.lease, 2);
+    poll::holds("both reconciles are running", || reconciler.reconciles(&a) + reconciler.reconciles(&b) == 2)
+        .await
+        .unwrap();
+    fake_lease.set(0, None);
     fixture.fake.put("configmaps", &b, "other", "1");
-    poll::holds("there is room for another", || copies.reconciles(&b) == 2).await.unwrap();
-    copies.gate.send_replace("wait-a".to_owned());
-    copies.gate.send_replace("wait-b".to_owned());
-    poll::holds("the remaining shard's write", || copies.results.lock().len() == 1).await.unwrap();
+    poll::holds("the aborted reconcile frees its worker", || reconciler.reconciles(&b) == 2).await.unwrap();
+    reconciler.gate.send_replace("wait-a".to_owned());
+    reconciler.gate.send_replace("wait-b".to_owned());
+    poll::holds("the remaining shard's write", || reconciler.results.lock().len() == 1).await.unwrap();
     assert_eq!(fixture.fake.list("secrets", &a).0.len(), 0);
-    // The key that was dropped is worked on again.
-    held.set(0, Some(9));
-    poll::holds("the next term", || copies.reconciles(&a) == 2).await.unwrap();
+    // The dropped key is reconciled again.
+    fake_lease.set(0, Some(9));
+    poll::holds("the next term", || reconciler.reconciles(&a) == 2).await.unwrap();
 }
 
 async fn objects_stay_cached_during_a_handover(fixture: Fixture) {
@@ -355,14 +361,16 @@ async fn objects_stay_cached_during_a_handover(fixture: Fixture) {
     // Long enough for running work to finish before the handover times out, even on a busy machine.
     let settings = || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(30));
     let lease = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
-    let copies = start(&fixture, &lease, SHARDS as usize);
-    poll::holds("all shards are worked in", || copies.reconciles.lock().len() == SHARDS as usize).await.unwrap();
+    let reconciler = start(&fixture, &lease, SHARDS as usize);
+    poll::holds("every shard has a running reconcile", || reconciler.reconciles.lock().len() == SHARDS as usize)
+        .await
+        .unwrap();
     let _other = ShardLease::start(&fixture.client, settings(), &fixture.tasks);
-    let left = || lease.holdings().iter().count() < SHARDS as usize;
-    poll::holds("one is given away", left).await.unwrap();
-    copies.gate.send_replace("wait".to_owned());
-    poll::holds("running reconciles finish", || copies.results.lock().len() == SHARDS as usize).await.unwrap();
-    assert!(copies.results.lock().iter().all(Result::is_ok));
+    let is_handing_over = || lease.holdings().iter().count() < SHARDS as usize;
+    poll::holds("a handover has started", is_handing_over).await.unwrap();
+    reconciler.gate.send_replace("wait".to_owned());
+    poll::holds("running reconciles finish", || reconciler.results.lock().len() == SHARDS as usize).await.unwrap();
+    assert!(reconciler.results.lock().iter().all(Result::is_ok));
     let (created, _) = fixture.fake.list("secrets", "");
     assert!(created.iter().all(|(secret, _)| secret["metadata"]["name"] == "wait-true"), "{created:?}");
 }
@@ -372,20 +380,20 @@ async fn an_acquired_shard_does_not_wait_for_the_backlog(fixture: Fixture) {
     fixture.fake.put("configmaps", &old, "a", "wait");
     (0..20).for_each(|n| fixture.fake.put("configmaps", &old, &format!("backlog-{n}"), "1"));
     fixture.fake.put("configmaps", &new, "m", "1");
-    let mut held = Held::new(&[(0, 1)]);
-    let maps = Informer::<ConfigMap>::builder(&fixture.client).within(&held.lease).start(&fixture.tasks);
-    let copies = Copies::new(&fixture, &maps);
+    let mut fake_lease = FakeLease::new(&[(0, 1)]);
+    let maps = Informer::<ConfigMap>::builder(&fixture.client).within(&fake_lease.lease).start(&fixture.tasks);
+    let reconciler = RecordingReconciler::new(&fixture, &maps);
     let name = if fixture.transport == Transport::Rest { "backlog-rest" } else { "backlog-grpc" };
-    let controller = Controller::new(name).lease(&held.lease).watch(&maps, |map| vec![map.key()]);
+    let controller = Controller::new(name).lease(&fake_lease.lease).watch(&maps, |map| vec![map.key()]);
     crate::init_telemetry();
-    fixture.tasks.spawn(name, controller.run(1, copies.clone()));
-    poll::holds("the only worker is busy", || copies.reconciles(&old) == 1).await.unwrap();
-    held.set(1, Some(fixture.fake.revision()));
+    fixture.tasks.spawn(name, controller.run(1, reconciler.clone()));
+    poll::holds("the only worker is busy", || reconciler.reconciles(&old) == 1).await.unwrap();
+    fake_lease.set(1, Some(fixture.fake.revision()));
     let queued = format!("workqueue_depth{{name=\"{name}\"}} 21\n");
     poll::holds("its key is queued", || trireme_telemetry::metrics_text().contains(&queued)).await.unwrap();
-    copies.gate.send_replace("wait".to_owned());
-    poll::holds("all keys", || copies.reconciles.lock().len() >= 22).await.unwrap();
-    assert_eq!(copies.reconciles.lock()[1].0, ObjectKey::new(new, "m"));
+    reconciler.gate.send_replace("wait".to_owned());
+    poll::holds("all keys", || reconciler.reconciles.lock().len() >= 22).await.unwrap();
+    assert_eq!(reconciler.reconciles.lock()[1].0, ObjectKey::new(new, "m"));
 }
 
 async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
@@ -402,17 +410,18 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
         || Settings::sharded("trireme-test", SHARDS, "host").duration(Duration::from_secs(3)).split_threshold(50);
     let leases = [(); 2].map(|()| ShardLease::start(&fixture.client, settings(), &fixture.tasks));
     let workers = leases.each_ref().map(|lease| start(&fixture, lease, 4));
-    let undivided = leases.each_ref().map(|lease| {
+    let by_namespace = leases.each_ref().map(|lease| {
         let maps = Informer::<ConfigMap>::builder(&fixture.client).within(lease).start(&fixture.tasks);
-        let copies = Copies::new(&fixture, &maps);
+        let reconciler = RecordingReconciler::new(&fixture, &maps);
         let controller = Controller::new("undivided").watch(&maps, |map| vec![map.key()]).lease(lease).by_namespace();
-        fixture.tasks.spawn("undivided", controller.run(4, copies.clone()));
-        copies
+        fixture.tasks.spawn("undivided", controller.run(4, reconciler.clone()));
+        reconciler
     });
-    let reconciled = |workers: &[Arc<Copies>; 2], text: &str| {
+    let reconciled = |workers: &[Arc<RecordingReconciler>; 2], text: &str| {
         workers.each_ref().map(|worker| {
-            let all = worker.reconciles.lock();
-            all.iter()
+            let reconciles = worker.reconciles.lock();
+            reconciles
+                .iter()
                 .filter(|(_, seen)| seen.as_deref() == Some(text))
                 .map(|(key, _)| key.clone())
                 .collect::<BTreeSet<_>>()
@@ -429,27 +438,29 @@ async fn workers_share_a_large_namespace_until_it_shrinks(fixture: Fixture) {
         let holders = lease.splits().into_iter().flat_map(|split| split.holders).flatten();
         holders.filter(|holder| **holder == *lease.identity()).count() == PARTS as usize / 2
     };
-    poll::holds("each has half of the parts", || leases.iter().all(is_even)).await.unwrap();
+    poll::holds("each worker has half of the parts", || leases.iter().all(is_even)).await.unwrap();
     write_all("split");
-    poll::holds("each reconciles its own keys", || {
+    poll::holds("each worker reconciles its own keys", || {
         let (owned, reconciled) = (leases.each_ref().map(owned), reconciled(&workers, "split"));
         owned[0].len() + owned[1].len() == KEYS
             && (0..2).all(|at| !owned[at].is_empty() && owned[at].is_subset(&reconciled[at]))
     })
     .await
     .unwrap();
-    let has_all = || reconciled(&undivided, "split").iter().any(|keys| keys.len() == KEYS);
-    poll::holds("one worker has all keys of a controller that goes by namespace", has_all).await.unwrap();
-    let hold = leases.iter().find_map(|lease| lease.enter(&namespace)).unwrap();
-    assert_eq!(hold.fence("undivided", &format!("{namespace}/m-0")).key, namespace);
-    drop(hold);
+    let has_all = || reconciled(&by_namespace, "split").iter().any(|keys| keys.len() == KEYS);
+    poll::holds("one worker has all keys of a by-namespace controller", has_all).await.unwrap();
+    let guard = leases.iter().find_map(|lease| lease.enter(&namespace)).unwrap();
+    assert_eq!(guard.fence("undivided", &format!("{namespace}/m-0")).key, namespace);
+    drop(guard);
 
     resize(0);
-    poll::holds("one has all keys", || leases.iter().any(|lease| owned(lease).len() == KEYS)).await.unwrap();
+    poll::holds("one worker has all keys", || leases.iter().any(|lease| owned(lease).len() == KEYS)).await.unwrap();
     write_all("merged");
-    poll::holds("it reconciles all", || reconciled(&workers, "merged").iter().any(|keys| keys.len() == KEYS))
-        .await
-        .unwrap();
+    poll::holds("that worker reconciles all keys", || {
+        reconciled(&workers, "merged").iter().any(|keys| keys.len() == KEYS)
+    })
+    .await
+    .unwrap();
     let (stored, _) = fixture.fake.list("leases", "");
     assert!(stored.iter().all(|(lease, _)| lease["metadata"]["annotations"][SPLIT].is_null()), "{stored:?}");
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use serde_json::Value;
-use trireme_client::{Clock, Synced, synced};
+use trireme_client::{Clock, SyncReporter, synced};
 use trireme_testkit::poll;
 
 use crate::{Fixture, over_both_transports};
@@ -15,7 +15,7 @@ fn settings() -> synced::Settings {
     synced::Settings { role: "proxy", host: "n1".to_owned(), nodes: None, clock: Clock::system() }
 }
 
-/// The Lease as it is.
+/// The proxy's Lease, if it exists.
 fn lease(fixture: &Fixture) -> Option<Value> {
     let (leases, _) = fixture.fake.list("leases", "kube-system");
     leases.into_iter().map(|(lease, _)| lease).find(|lease| lease["metadata"]["name"] == "trireme-proxy-n1")
@@ -27,20 +27,20 @@ fn published_revision(fixture: &Fixture) -> Option<i64> {
 
 async fn changes_are_published_promptly(fixture: Fixture) {
     let revision = Arc::new(AtomicI64::new(7));
-    let now = revision.clone();
-    let synced = Synced::start(&fixture.client, settings(), &fixture.tasks, move || {
-        std::future::ready(now.load(Ordering::SeqCst))
+    let current = revision.clone();
+    let reporter = SyncReporter::start(&fixture.client, settings(), &fixture.tasks, move || {
+        std::future::ready(current.load(Ordering::SeqCst))
     });
     poll::holds("the revision is published", || published_revision(&fixture) == Some(7)).await.unwrap();
     let lease = lease(&fixture).unwrap();
     assert_eq!(lease["metadata"]["labels"]["trireme.dev/lease"], "proxy");
     assert_eq!(lease["spec"]["holderIdentity"], "n1");
 
-    // Many changes are few writes.
+    // Many changes are coalesced into a few writes.
     let (written, started) = (fixture.fake.writes(), tokio::time::Instant::now());
     for next in 8..=1000 {
         revision.store(next, Ordering::SeqCst);
-        synced.changed();
+        reporter.changed();
     }
     poll::holds("the last change is published", || published_revision(&fixture) == Some(1000)).await.unwrap();
     assert!(started.elapsed() < std::time::Duration::from_secs(9), "only the regular renewal published it");
@@ -49,6 +49,6 @@ async fn changes_are_published_promptly(fixture: Fixture) {
 
 /// A proxy that cannot write its rules still renews its Lease.
 async fn a_stuck_component_keeps_renewing(fixture: Fixture) {
-    let _synced = Synced::start(&fixture.client, settings(), &fixture.tasks, std::future::pending);
+    let _reporter = SyncReporter::start(&fixture.client, settings(), &fixture.tasks, std::future::pending);
     poll::holds("a lease without a revision", || published_revision(&fixture) == Some(0)).await.unwrap();
 }

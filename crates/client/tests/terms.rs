@@ -15,16 +15,16 @@ use crate::{Fixture, over_both_transports};
 
 over_both_transports!(an_aborted_key_is_reconciled_in_the_next_term, a_panic_in_a_key_function_fails_the_service,);
 
-const CLAIM: &str = "trireme-test-0";
+const LEASE_NAME: &str = "trireme-test-0";
 
 /// Its first reconciliation never returns.
 #[derive(Default)]
-struct Stuck {
+struct StuckReconciler {
     reconciles: AtomicUsize,
 }
 
 #[async_trait::async_trait]
-impl Reconciler for Stuck {
+impl Reconciler for StuckReconciler {
     async fn reconcile(&self, _: &ObjectKey) -> Result<Action, ReconcileError> {
         if self.reconciles.fetch_add(1, Ordering::SeqCst) == 0 {
             std::future::pending::<()>().await;
@@ -36,21 +36,21 @@ impl Reconciler for Stuck {
 async fn an_aborted_key_is_reconciled_in_the_next_term(fixture: Fixture) {
     fixture.fake.put("configmaps", "default", "a", "1");
     let maps = Informer::<ConfigMap>::builder(&fixture.client).start(&fixture.tasks);
-    let settings = Settings::single(CLAIM, "host").duration(std::time::Duration::from_secs(1));
-    let claim = ShardLease::start(&fixture.client, settings, &fixture.tasks);
-    let stuck = Arc::new(Stuck::default());
-    let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).lease(&claim);
-    fixture.tasks.spawn("controller", controller.run(1, stuck.clone()));
-    poll::holds("the first round begins", || stuck.reconciles.load(Ordering::SeqCst) == 1).await.unwrap();
+    let settings = Settings::single(LEASE_NAME, "host").duration(std::time::Duration::from_secs(1));
+    let lease = ShardLease::start(&fixture.client, settings, &fixture.tasks);
+    let reconciler = Arc::new(StuckReconciler::default());
+    let controller = Controller::new("stuck").watch(&maps, |m| vec![m.key()]).lease(&lease);
+    fixture.tasks.spawn("controller", controller.run(1, reconciler.clone()));
+    poll::holds("the first round begins", || reconciler.reconciles.load(Ordering::SeqCst) == 1).await.unwrap();
 
     // Another worker takes the lease and never renews, so it is reacquired.
-    let before = claim.entered("").await;
-    fixture.fake.steal_lease(CLAIM);
-    claim.report_fenced_write();
+    let before = lease.entered("").await;
+    fixture.fake.steal_lease(LEASE_NAME);
+    lease.report_fenced_write();
     timeout(TIMEOUT, before.lost()).await.unwrap();
-    let again = timeout(TIMEOUT, claim.entered("")).await.unwrap().epoch();
-    assert!(again > before.epoch());
-    poll::holds("a round in the next term", || stuck.reconciles.load(Ordering::SeqCst) > 1).await.unwrap();
+    let new_epoch = timeout(TIMEOUT, lease.entered("")).await.unwrap().epoch();
+    assert!(new_epoch > before.epoch());
+    poll::holds("a round in the next term", || reconciler.reconciles.load(Ordering::SeqCst) > 1).await.unwrap();
 }
 
 /// A panic in a key function would otherwise go unnoticed.
@@ -60,24 +60,24 @@ async fn a_panic_in_a_key_function_fails_the_service(fixture: Fixture) {
     let service = trireme_service::tasks::Tasks::new(CancellationToken::new());
     let keys = |_: &ConfigMap| -> Vec<ObjectKey> { panic!("no key") };
     let controller = Controller::new("deaf").watch(&maps, keys);
-    Tasks::from(service.clone()).spawn("deaf", controller.run(1, Arc::new(Stuck::default())));
+    Tasks::from(service.clone()).spawn("deaf", controller.run(1, Arc::new(StuckReconciler::default())));
     timeout(TIMEOUT, service.shutdown().cancelled()).await.unwrap();
     assert_eq!(service.failure().as_deref(), Some("task deaf panicked: no key"));
 }
 
 impl crate::fake::FakeServer {
-    /// Another worker writes itself into a claim record.
-    fn steal_lease(&self, claim: &str) {
+    /// Makes another worker the holder of a shard lease.
+    fn steal_lease(&self, name: &str) {
         loop {
             let (leases, _) = self.list("leases", "kube-system");
-            let record = leases.into_iter().map(|(lease, _)| lease).find(|l| l["metadata"]["name"] == claim);
+            let record = leases.into_iter().map(|(lease, _)| lease).find(|l| l["metadata"]["name"] == name);
             let mut body = record.unwrap();
             body["spec"]["holderIdentity"] = json!("other_worker");
             let request = crate::fake::ApiRequest {
                 verb: "update".into(),
                 resource: "leases".into(),
                 namespace: "kube-system".into(),
-                name: claim.into(),
+                name: name.into(),
                 body,
                 ..Default::default()
             };

@@ -11,20 +11,20 @@ use crate::{Fixture, over_both_transports};
 over_both_transports!(
     creates_updates_patches_lists_and_deletes,
     errors_are_statuses,
-    dynamic_objects_keep_everything,
+    dynamic_objects_keep_unknown_fields,
     service_accounts_use_requested_tokens,
     a_lost_response_creates_no_duplicate,
     a_persistently_failing_create_returns_its_error,
 );
 
-fn map(name: &str) -> ConfigMap {
+fn config_map(name: &str) -> ConfigMap {
     serde_json::from_value(json!({"metadata": {"name": name}, "data": {"text": "a"}})).unwrap()
 }
 
 async fn creates_updates_patches_lists_and_deletes(fixture: Fixture) {
     let maps = fixture.client.namespaced::<ConfigMap>("default");
     let params = PostParams::default();
-    let mut created = maps.create(&params, &map("one")).await.unwrap();
+    let mut created = maps.create(&params, &config_map("one")).await.unwrap();
     assert_eq!(created.metadata.resource_version.as_deref(), Some("1"));
     created.data = Some([("text".to_owned(), "b".to_owned())].into());
     let updated = maps.update(&params, &created).await.unwrap();
@@ -46,16 +46,16 @@ async fn errors_are_statuses(fixture: Fixture) {
     let error = maps.get("none").await.unwrap_err();
     assert!(error.is_not_found());
     assert_eq!(error.to_string(), "configmaps \"none\" not found");
-    let created = maps.create(&params, &map("one")).await.unwrap();
-    assert!(maps.create(&params, &map("one")).await.unwrap_err().is_already_exists());
+    let created = maps.create(&params, &config_map("one")).await.unwrap();
+    assert!(maps.create(&params, &config_map("one")).await.unwrap_err().is_already_exists());
     maps.update(&params, &created).await.unwrap();
     assert!(maps.update(&params, &created).await.unwrap_err().is_conflict());
     fixture.fake.lose_responses(1);
-    assert!(maps.create(&params, &map("two")).await.unwrap_err().is_outcome_unknown());
+    assert!(maps.create(&params, &config_map("two")).await.unwrap_err().is_outcome_unknown());
     assert!(maps.get("two").await.is_ok());
 }
 
-async fn dynamic_objects_keep_everything(fixture: Fixture) {
+async fn dynamic_objects_keep_unknown_fields(fixture: Fixture) {
     let resource = trireme_client::ApiResource::of::<ConfigMap>();
     let objects = fixture.client.dynamic(&resource, "default");
     let object = serde_json::from_value(json!({"metadata": {"name": "any"}, "unknown": {"to": "us"}})).unwrap();
@@ -66,10 +66,10 @@ async fn dynamic_objects_keep_everything(fixture: Fixture) {
 
 async fn service_accounts_use_requested_tokens(fixture: Fixture) {
     let accounts = fixture.client.service_accounts().unwrap();
-    let acting = accounts.client("kube-system", "web-controller");
-    let maps = acting.namespaced::<ConfigMap>("default");
+    let account_client = accounts.client("kube-system", "web-controller");
+    let maps = account_client.namespaced::<ConfigMap>("default");
     // The account is created, and a token is requested and used.
-    maps.create(&PostParams::default(), &map("one")).await.unwrap();
+    maps.create(&PostParams::default(), &config_map("one")).await.unwrap();
     assert_eq!(fixture.fake.authorization(), "Bearer token-of-web-controller");
     assert_eq!(fixture.fake.list("serviceaccounts", "kube-system").0.len(), 1);
     fixture.client.namespaced::<ConfigMap>("default").get("one").await.unwrap();
@@ -79,7 +79,7 @@ async fn service_accounts_use_requested_tokens(fixture: Fixture) {
 async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
     let maps = fixture.client.namespaced::<ConfigMap>("default");
     fixture.fake.lose_responses(1);
-    let created = maps.create_certainly(&map("chosen-x7k2p")).await.unwrap();
+    let created = maps.create_with_retry(&config_map("chosen-x7k2p")).await.unwrap();
     assert_eq!(created.metadata.name.as_deref(), Some("chosen-x7k2p"));
     assert_eq!(fixture.fake.list("configmaps", "").0.len(), 1);
 }
@@ -87,6 +87,6 @@ async fn a_lost_response_creates_no_duplicate(fixture: Fixture) {
 async fn a_persistently_failing_create_returns_its_error(fixture: Fixture) {
     let maps = fixture.client.namespaced::<ConfigMap>("default");
     fixture.fake.fail("chosen-");
-    let created = timeout(TIMEOUT, maps.create_certainly(&map("chosen-x7k2p"))).await.unwrap();
+    let created = timeout(TIMEOUT, maps.create_with_retry(&config_map("chosen-x7k2p"))).await.unwrap();
     assert_eq!(created.unwrap_err().code(), Some(500));
 }

@@ -12,12 +12,12 @@ fn metric(name: &str) -> f64 {
     text.lines().find_map(|line| line.strip_prefix(&series)?.parse().ok()).unwrap_or(f64::NAN)
 }
 
-async fn reaches(name: &str, value: f64) {
+async fn wait_for_metric(name: &str, value: f64) {
     poll::holds(&format!("workqueue_{name} is {value}"), || metric(name) == value).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn they_keep_moving_while_all_workers_hang() {
+async fn metrics_update_while_all_workers_hang() {
     crate::init_telemetry();
     let fixture = Fixture::new(Transport::Grpc).await;
     fixture.fake.put("configmaps", "default", "slow-1", "1");
@@ -26,17 +26,17 @@ async fn they_keep_moving_while_all_workers_hang() {
     for name in ["slow-2", "waits", "waits", "fails-once"] {
         fixture.fake.put("configmaps", "default", name, "1");
     }
-    reaches("depth", 2.0).await;
-    reaches("adds_total", 4.0).await;
-    reaches("queue_duration_seconds_count", 2.0).await;
+    wait_for_metric("depth", 2.0).await;
+    wait_for_metric("adds_total", 4.0).await;
+    wait_for_metric("queue_duration_seconds_count", 2.0).await;
     poll::holds("the oldest key ages", || metric("longest_running_processor_seconds") > 1.0).await.unwrap();
     let is_a_sum = || metric("unfinished_work_seconds") > metric("longest_running_processor_seconds") + 0.5;
     poll::holds("both keys count as unfinished", is_a_sum).await.unwrap();
 
     reconciler.open();
-    reaches("work_duration_seconds_count", 5.0).await;
-    reaches("unfinished_work_seconds", 0.0).await;
-    reaches("longest_running_processor_seconds", 0.0).await;
+    wait_for_metric("work_duration_seconds_count", 5.0).await;
+    wait_for_metric("unfinished_work_seconds", 0.0).await;
+    wait_for_metric("longest_running_processor_seconds", 0.0).await;
     assert_eq!(["depth", "adds_total", "retries_total"].map(metric), [0.0, 5.0, 1.0]);
     assert!(metric("work_duration_seconds_sum") > 1.0);
 }

@@ -1,7 +1,8 @@
 //! JSON encoders and decoders of the typed Kubernetes kinds, compiled once for all services.
 //!
-//! serde code is generic, so every crate that decodes a Pod would compile the decoders of some 150 structs again. rustc reuses
-//! a dependency's instance of an `#[inline(never)]` function instead, and [`instantiate`] creates those instances here.
+//! serde code is generic, so every crate that decodes a Pod would compile the decoders of some 150 structs again. rustc
+//! reuses a dependency's instance of an `#[inline(never)]` function instead, and [`instantiate`] creates those
+//! instances here.
 //!
 //! The list affects build time only. Add a kind if it contains a Pod template or if several services use it.
 
@@ -34,27 +35,27 @@ pub fn encode<T: Serialize>(value: &T) -> serde_json::Result<Vec<u8>> {
 /// Makes rustc emit the shared instances. It needs no caller.
 #[inline(never)]
 pub fn instantiate() {
-    kind::<apps::v1::DaemonSet>();
-    kind::<apps::v1::Deployment>();
-    kind::<apps::v1::ReplicaSet>();
-    kind::<apps::v1::StatefulSet>();
-    kind::<batch::v1::CronJob>();
-    kind::<batch::v1::Job>();
-    kind::<coordination::v1::Lease>();
-    kind::<core::v1::ConfigMap>();
-    kind::<core::v1::Namespace>();
-    kind::<core::v1::Node>();
-    kind::<core::v1::PersistentVolume>();
-    kind::<core::v1::PersistentVolumeClaim>();
-    kind::<core::v1::Pod>();
-    kind::<core::v1::ReplicationController>();
-    kind::<core::v1::Secret>();
-    kind::<core::v1::Service>();
-    kind::<discovery::v1::EndpointSlice>();
-    kind::<policy::v1::PodDisruptionBudget>();
-    kind::<storage::v1::StorageClass>();
+    instantiate_kind::<apps::v1::DaemonSet>();
+    instantiate_kind::<apps::v1::Deployment>();
+    instantiate_kind::<apps::v1::ReplicaSet>();
+    instantiate_kind::<apps::v1::StatefulSet>();
+    instantiate_kind::<batch::v1::CronJob>();
+    instantiate_kind::<batch::v1::Job>();
+    instantiate_kind::<coordination::v1::Lease>();
+    instantiate_kind::<core::v1::ConfigMap>();
+    instantiate_kind::<core::v1::Namespace>();
+    instantiate_kind::<core::v1::Node>();
+    instantiate_kind::<core::v1::PersistentVolume>();
+    instantiate_kind::<core::v1::PersistentVolumeClaim>();
+    instantiate_kind::<core::v1::Pod>();
+    instantiate_kind::<core::v1::ReplicationController>();
+    instantiate_kind::<core::v1::Secret>();
+    instantiate_kind::<core::v1::Service>();
+    instantiate_kind::<discovery::v1::EndpointSlice>();
+    instantiate_kind::<policy::v1::PodDisruptionBudget>();
+    instantiate_kind::<storage::v1::StorageClass>();
 }
 
-fn kind<T: Serialize + DeserializeOwned>() {
+fn instantiate_kind<T: Serialize + DeserializeOwned>() {
     black_box([decode::<T> as *const (), encode::<T> as *const ()]);
 }

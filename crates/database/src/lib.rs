@@ -1,7 +1,8 @@
 //! Opens and migrates a service's SQL database.
 //!
-//! The same statements run on SQLite and PostgreSQL through sqlx's `Any` driver, with `$1` placeholders. Only the schema
-//! is written once per dialect. Several services can share a database: each has its own table of applied migrations.
+//! The same statements run on SQLite and PostgreSQL through sqlx's `Any` driver, with `$1` placeholders. Only the
+//! schema is written once per dialect. Several services can share a database: each has its own table of applied
+//! migrations.
 
 mod location;
 
@@ -17,8 +18,8 @@ pub use location::{DatabaseArgs, Dialect, Location};
 const MAX_CONNECTIONS: u32 = 4;
 /// How long a statement waits for a connection while the database is unavailable.
 const ACQUIRE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Incremental vacuum lets a service return deleted rows' space; it only takes effect before the first table is created.
-/// Write-ahead logging lets queries run beside the writer.
+/// Incremental vacuum lets a service return deleted rows' space; it only takes effect before the first table is
+/// created. Write-ahead logging lets queries run concurrently with the writer.
 const SQLITE_SETUP: &str = "PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL";
 
 /// One step of a schema. Never edit a released migration: its checksum is stored.
@@ -26,7 +27,7 @@ const SQLITE_SETUP: &str = "PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mod
 pub struct Migration {
     /// The position in the sequence, from 1.
     pub version: i64,
-    /// A few words for the table of applied migrations.
+    /// A short description for the table of applied migrations.
     pub description: &'static str,
     /// The statements for SQLite.
     pub sqlite: &'static str,
@@ -43,8 +44,8 @@ pub struct Database {
 }
 
 impl Database {
-    /// Prepares a pool without connecting, so that a service can start before its database. `schema` names the service's
-    /// table of applied migrations, `<schema>_migrations`. Must be called in a Tokio runtime.
+    /// Prepares a pool without connecting, so that a service can start before its database. `schema` names the
+    /// service's table of applied migrations, `<schema>_migrations`. Must be called in a Tokio runtime.
     ///
     /// # Errors
     /// The flags are missing or invalid, or the SQLite file cannot be created.
@@ -118,7 +119,7 @@ mod tests {
     const STEPS: [Migration; 2] = [step(1, "CREATE TABLE a (n BIGINT)"), step(2, "INSERT INTO a VALUES (7)")];
 
     #[tokio::test]
-    async fn migrations_run_once_and_a_newer_schema_is_refused() {
+    async fn migrations_run_once_and_a_newer_schema_is_rejected() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("odd ?#% name/a.db");
         let database = Database::at(Location::sqlite(&file).unwrap(), "first").unwrap();

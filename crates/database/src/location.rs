@@ -1,4 +1,4 @@
-//! Where a database is. No error or log line that is made here contains a password.
+//! The location of a database. Errors and log lines from this module never contain a password.
 
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 use url::Url;
 
-const PATH: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
+const PATH_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'-').remove(b'_');
 /// The libpq parameters that sqlx implements. It would only log others, with their values.
 const POSTGRES_PARAMETERS: [&str; 11] = [
     "application_name",
@@ -74,7 +74,7 @@ impl Location {
     /// The path is empty, or the working directory is gone.
     pub fn sqlite(file: &Path) -> anyhow::Result<Self> {
         let file = std::path::absolute(file).context("invalid path of the SQLite file")?;
-        Ok(Self(format!("sqlite://{}", percent_encode(file.as_os_str().as_bytes(), PATH)).parse()?))
+        Ok(Self(format!("sqlite://{}", percent_encode(file.as_os_str().as_bytes(), PATH_ESCAPES)).parse()?))
     }
 
     /// Which database this is.
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_used_and_never_shown() {
+    fn a_password_is_used_but_never_printed() {
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(&file, "s3cret/@%41\n").unwrap();
         let args = DatabaseArgs {
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sqlite_location_survives_being_passed_as_text() {
+    fn a_sqlite_location_round_trips_as_text() {
         let location = Location::sqlite(Path::new("/var/my state/100%?.db")).unwrap();
         assert_eq!(location.to_string().parse::<Location>().unwrap(), location);
         assert_eq!("sqlite:/a/b.db".parse::<Location>().unwrap(), "sqlite:///a/b.db".parse().unwrap());

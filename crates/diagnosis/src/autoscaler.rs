@@ -1,6 +1,6 @@
 //! A HorizontalPodAutoscaler: whether its target and its metrics are available.
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::{Condition, Object};
@@ -8,30 +8,30 @@ use crate::text::quoted;
 use crate::{denial, workload};
 
 /// The conditions that scaling needs, in the order that the controller evaluates them.
-const NEEDED: [&str; 2] = ["AbleToScale", "ScalingActive"];
+const REQUIRED_CONDITIONS: [&str; 2] = ["AbleToScale", "ScalingActive"];
 
 /// The seconds within which a controller with the default sync period has evaluated a change.
-const EVALUATED_WITHIN: i64 = 30;
+const EVALUATION_TIMEOUT_SECS: i64 = 30;
 
 /// Why it cannot scale.
-pub(crate) fn answer(facts: &Facts, scaler: &Object) -> Option<Answer> {
-    unevaluated(facts, scaler).or_else(|| failing(facts, scaler))
+pub(crate) fn diagnose(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
+    diagnose_unevaluated(facts, hpa).or_else(|| diagnose_conditions(facts, hpa))
 }
 
 /// Its status is missing, or left over from controllers that have stopped.
-fn unevaluated(facts: &Facts, scaler: &Object) -> Option<Answer> {
+fn diagnose_unevaluated(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
     if matches!(Leader::Controllers.state(facts), LeaderState::Expired(_)) {
-        return Some(workload::controllers(facts, scaler, "does not evaluate it"));
+        return Some(workload::diagnose_controller(facts, hpa, "does not evaluate it"));
     }
-    let is_overdue = scaler.written().is_some_and(|at| facts.age(at) > EVALUATED_WITHIN);
-    (is_overdue && scaler.list("/status/conditions").is_empty()).then(|| {
-        workload::controllers(facts, scaler, "has not evaluated it yet").field(scaler, "status.conditions", "missing")
+    let is_overdue = hpa.last_written().is_some_and(|at| facts.age(at) > EVALUATION_TIMEOUT_SECS);
+    (is_overdue && hpa.list("/status/conditions").is_empty()).then(|| {
+        workload::diagnose_controller(facts, hpa, "has not evaluated it yet").field(hpa, "status.conditions", "missing")
     })
 }
 
 /// The metrics API that a failed condition is about is not registered, or its server is down.
-fn metrics_api(facts: &Facts, scaler: &Object, bad: &Condition<'_>) -> Option<Answer> {
-    let (group, server) = match bad.reason {
+fn diagnose_metrics_api(facts: &Facts, hpa: &Object, failed: &Condition<'_>) -> Option<Diagnosis> {
+    let (group, server) = match failed.reason {
         "FailedGetResourceMetric" | "FailedGetContainerResourceMetric" => ("metrics.k8s.io", "metrics server"),
         "FailedGetPodsMetric" | "FailedGetObjectMetric" => ("custom.metrics.k8s.io", "custom metrics adapter"),
         "FailedGetExternalMetric" => ("external.metrics.k8s.io", "external metrics adapter"),
@@ -39,43 +39,47 @@ fn metrics_api(facts: &Facts, scaler: &Object, bad: &Condition<'_>) -> Option<An
     };
     let serves = |api: &Object| api.text("/spec/group") == group;
     if facts.lacks("APIService", serves) {
-        let sentence = format!("{scaler} does not scale: the cluster has no {server}, so nothing serves {group}.");
+        let sentence = format!("{hpa} does not scale: the cluster has no {server}, so nothing serves {group}.");
         return Some(
-            Answer::new(Component::Controllers, bad.reason, sentence).next(format!("enable or install a {server}")),
+            Diagnosis::new(Component::Controllers, failed.reason, sentence)
+                .next(format!("enable or install a {server}")),
         );
     }
     let mut conditions =
         facts.all("APIService").filter(|api| serves(api)).filter_map(|api| Some((api, api.condition("Available")?)));
-    let (api, down) = conditions.find(|(_, available)| available.status != "True")?;
-    let sentence = format!("{scaler} does not scale: the {server} is unavailable: {}", down.message);
-    let answer = Answer::new(Component::Controllers, bad.reason, sentence).condition(api, &down);
-    Some(answer.next(format!("check that the {server} is running, and read its logs")))
+    let (api, available) = conditions.find(|(_, available)| available.status != "True")?;
+    let sentence = format!("{hpa} does not scale: the {server} is unavailable: {}", available.message);
+    let diagnosis = Diagnosis::new(Component::Controllers, failed.reason, sentence).condition(api, &available);
+    Some(diagnosis.next(format!("check that the {server} is running, and read its logs")))
 }
 
-fn failing(facts: &Facts, scaler: &Object) -> Option<Answer> {
-    let bad = NEEDED.into_iter().filter_map(|kind| scaler.condition(kind)).find(|bad| bad.status == "False")?;
-    let reference = |field: &str| scaler.text(&format!("/spec/scaleTargetRef/{field}"));
+fn diagnose_conditions(facts: &Facts, hpa: &Object) -> Option<Diagnosis> {
+    let failed = REQUIRED_CONDITIONS
+        .into_iter()
+        .filter_map(|kind| hpa.condition(kind))
+        .find(|failed| failed.status == "False")?;
+    let reference = |field: &str| hpa.text(&format!("/spec/scaleTargetRef/{field}"));
     let (kind, name) = (reference("kind"), reference("name"));
-    let mentions = |words: &str| bad.message.contains(words);
-    let is_metrics_failure = bad.reason.starts_with("FailedGet") && bad.reason != "FailedGetScale";
+    let mentions = |text: &str| failed.message.contains(text);
+    let is_metrics_failure = failed.reason.starts_with("FailedGet") && failed.reason != "FailedGetScale";
     // Pods that do not run are not measured.
-    let target = facts.find(kind, scaler.namespace(), name).filter(|_| is_metrics_failure);
-    if let Some(cause) = target.and_then(|target| workload::answer(facts, target)) {
-        return Some(cause.condition(scaler, &bad));
+    let target = facts.find(kind, hpa.namespace(), name).filter(|_| is_metrics_failure);
+    if let Some(cause) = target.and_then(|target| workload::diagnose(facts, target)) {
+        return Some(cause.condition(hpa, &failed));
     }
-    if let Some(cause) = metrics_api(facts, scaler, &bad) {
-        return Some(cause.condition(scaler, &bad));
+    if let Some(cause) = diagnose_metrics_api(facts, hpa, &failed) {
+        return Some(cause.condition(hpa, &failed));
     }
-    let refused = denial::answer(&scaler.to_string(), bad.message);
-    if let Some(refused) = refused.filter(|answer| answer.component == Component::Authorization) {
-        return Some(refused.condition(scaler, &bad));
+    let rejection = denial::diagnose(&hpa.to_string(), failed.message);
+    if let Some(rejection) = rejection.filter(|diagnosis| diagnosis.component == Component::Authorization) {
+        return Some(rejection.condition(hpa, &failed));
     }
-    let (component, next) = match bad.reason {
+    let (component, next) = match failed.reason {
         "ScalingDisabled" => {
-            let n = crate::text::flag(scaler.namespace());
+            let namespace_flag = crate::text::namespace_arg(hpa.namespace());
             (
                 Component::Client,
-                format!("kubectl scale {} {} --replicas=1{n}", quoted(&kind.to_lowercase()), quoted(name)),
+                format!("kubectl scale {} {} --replicas=1{namespace_flag}", quoted(&kind.to_lowercase()), quoted(name)),
             )
         }
         "FailedGetScale" if mentions("not found") => (Component::Client, format!("check that {kind} {name} exists")),
@@ -91,6 +95,6 @@ fn failing(facts: &Facts, scaler: &Object) -> Option<Answer> {
         }
         _ => (Component::Controllers, "check the controller logs".to_owned()),
     };
-    let sentence = format!("{scaler} does not scale: {}", bad.message);
-    Some(Answer::new(component, bad.reason, sentence).condition(scaler, &bad).next(next))
+    let sentence = format!("{hpa} does not scale: {}", failed.message);
+    Some(Diagnosis::new(component, failed.reason, sentence).condition(hpa, &failed).next(next))
 }

@@ -3,75 +3,80 @@
 use trireme_machinery::labels::Selector;
 use trireme_machinery::meta::MIRROR;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::text::quoted;
 use crate::{pod, workload};
 
 /// Why a budget allows no disruption.
-pub(crate) fn answer(facts: &Facts, budget: &Object) -> Option<Answer> {
+pub(crate) fn diagnose(facts: &Facts, budget: &Object) -> Option<Diagnosis> {
     if is_unobserved(budget) {
-        let answer = workload::controllers(facts, budget, "has not counted its Pods yet, so it allows no evictions");
-        return Some(answer.field(budget, "status.observedGeneration", "behind metadata.generation"));
+        let diagnosis =
+            workload::diagnose_controller(facts, budget, "has not counted its Pods yet, so it allows no evictions");
+        return Some(diagnosis.field(budget, "status.observedGeneration", "behind metadata.generation"));
     }
     let disallowed = budget.condition("DisruptionAllowed").filter(|condition| condition.status != "True")?;
     if disallowed.reason == "SyncFailed" {
         let sentence =
             format!("The controllers cannot compute the allowed disruptions of {budget}: {}", disallowed.message);
-        return Some(Answer::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &disallowed));
+        return Some(Diagnosis::new(Component::Controllers, "SyncFailed", sentence).condition(budget, &disallowed));
     }
     let is_finished = |pod: &Object| matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
     let unready: Vec<&Object> =
         facts.all("Pod").filter(|pod| covers(budget, pod) && !is_finished(pod) && !pod::is_ready(pod)).collect();
     // Once these Pods are healthy, the budget may allow a disruption.
-    if let Some(cause) = workload::of_pods(facts, &unready) {
+    if let Some(cause) = workload::diagnose_pods(facts, &unready) {
         return Some(cause.condition(budget, &disallowed));
     }
     let sentence = match budget.number("/status/expectedPods") {
         Some(0) => format!("{budget} covers no Pod."),
-        _ => format!("{budget} allows no evictions: {}.", count(budget)),
+        _ => format!("{budget} allows no evictions: {}.", describe_counts(budget)),
     };
-    let answer = Answer::new(Component::Client, "InsufficientPods", sentence).condition(budget, &disallowed);
-    Some(answer.next("add a replica or relax the budget"))
+    let diagnosis = Diagnosis::new(Component::Client, "InsufficientPods", sentence).condition(budget, &disallowed);
+    Some(diagnosis.next("add a replica or relax the budget"))
 }
 
 /// A healthy node that is cordoned, and whose drain may be blocked.
-pub(crate) fn cordoned(facts: &Facts, node: &Object) -> Option<Answer> {
+pub(crate) fn diagnose_cordoned(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     if node.at("/spec/unschedulable") != true {
         return None;
     }
-    let answer = match blocking_budget(facts, node) {
+    let diagnosis = match blocking_budget(facts, node) {
         Some((budget, pod)) => {
-            let n = crate::text::flag(budget.namespace());
+            let namespace_flag = crate::text::namespace_arg(budget.namespace());
             let sentence = format!(
                 "{node} is healthy but cordoned: it accepts no new Pods. Draining it waits for {budget}, which protects \
                  {pod}: {}.",
-                count(budget)
+                describe_counts(budget)
             );
-            let answer = Answer::new(Component::Client, "DisruptionBudget", sentence);
-            let answer = answer.field(budget, "status.disruptionsAllowed", "0");
-            answer.next(format!("inspect the budget: trireme why {}{n}", quoted(&format!("pdb/{}", budget.name()))))
+            let diagnosis = Diagnosis::new(Component::Client, "DisruptionBudget", sentence);
+            let diagnosis = diagnosis.field(budget, "status.disruptionsAllowed", "0");
+            diagnosis.next(format!(
+                "inspect the budget: trireme why {}{namespace_flag}",
+                quoted(&format!("pdb/{}", budget.name()))
+            ))
         }
         None => {
             let sentence = format!("{node} is healthy but cordoned: it accepts no new Pods.");
-            Answer::new(Component::Client, "NodeUnschedulable", sentence)
+            Diagnosis::new(Component::Client, "NodeUnschedulable", sentence)
         }
     };
-    let answer = answer.field(node, "spec.unschedulable", "true");
-    Some(answer.next(format!("kubectl uncordon {}", quoted(node.name()))))
+    let diagnosis = diagnosis.field(node, "spec.unschedulable", "true");
+    Some(diagnosis.next(format!("kubectl uncordon {}", quoted(node.name()))))
 }
 
 /// A Pod that a drain of the node cannot evict now, and the budget that protects it.
 fn blocking_budget<'a>(facts: &'a Facts, node: &Object) -> Option<(&'a Object, &'a Object)> {
     let is_drained = |pod: &&Object| {
         let is_daemon = |owner: &serde_json::Value| owner["kind"] == "DaemonSet" && owner["controller"] == true;
-        let stays = !pod.annotation(MIRROR).is_empty() || pod.list("/metadata/ownerReferences").iter().any(is_daemon);
-        pod.text("/spec/nodeName") == node.name() && !stays
+        let is_skipped =
+            !pod.annotation(MIRROR).is_empty() || pod.list("/metadata/ownerReferences").iter().any(is_daemon);
+        pod.text("/spec/nodeName") == node.name() && !is_skipped
     };
     facts.all("Pod").filter(is_drained).find_map(|pod| {
-        let holds = |budget: &&Object| covers(budget, pod) && protects(budget, pod);
-        Some((facts.all("PodDisruptionBudget").find(holds)?, pod))
+        let blocks = |budget: &&Object| covers(budget, pod) && protects(budget, pod);
+        Some((facts.all("PodDisruptionBudget").find(blocks)?, pod))
     })
 }
 
@@ -82,7 +87,7 @@ fn is_unobserved(budget: &Object) -> bool {
 }
 
 /// `it needs 1 healthy, and has 1`.
-fn count(budget: &Object) -> String {
+fn describe_counts(budget: &Object) -> String {
     if is_unobserved(budget) {
         return "its Pods have not been counted yet".to_owned();
     }
@@ -102,9 +107,9 @@ fn is_always_evictable(pod: &Object) -> bool {
 
 fn protects(budget: &Object, pod: &Object) -> bool {
     let number = |field: &str| budget.number(&format!("/status/{field}")).unwrap_or_default();
-    let (healthy, wanted) = (number("currentHealthy"), number("desiredHealthy"));
+    let (healthy, desired) = (number("currentHealthy"), number("desiredHealthy"));
     // An unready Pod does not count as healthy, so evicting it does not affect the budget.
     let is_exempt = !pod::is_ready(pod)
-        && (budget.text("/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow" || (wanted > 0 && healthy >= wanted));
+        && (budget.text("/spec/unhealthyPodEvictionPolicy") == "AlwaysAllow" || (desired > 0 && healthy >= desired));
     !is_always_evictable(pod) && !is_exempt && (is_unobserved(budget) || number("disruptionsAllowed") <= 0)
 }

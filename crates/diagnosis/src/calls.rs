@@ -3,172 +3,183 @@
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::time;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::{Call, Facts, Outcome, Purpose};
 use crate::{denial, store};
 
 /// The first relevant request that failed. A missing subject is handled later, because an outage takes precedence.
-pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
+pub(crate) fn diagnose(facts: &Facts) -> Option<Diagnosis> {
     facts.calls.iter().filter(|call| call.purpose != Purpose::Surroundings).find_map(|call| diagnose_call(facts, call))
 }
 
-fn diagnose_call(facts: &Facts, call: &Call) -> Option<Answer> {
-    let (answer, text) = match &call.outcome {
-        Outcome::Refused(status) => (refused(facts, call, status)?, &status.message),
-        Outcome::Unusable(why) => {
-            let answer =
-                Answer::new(Component::Client, "KubeconfigInvalid", format!("The kubeconfig cannot be used: {why}"));
-            (answer.next("kubectl config view"), why)
+fn diagnose_call(facts: &Facts, call: &Call) -> Option<Diagnosis> {
+    let (diagnosis, text) = match &call.outcome {
+        Outcome::Refused(status) => (diagnose_rejection(facts, call, status)?, &status.message),
+        Outcome::Unusable(message) => {
+            let diagnosis = Diagnosis::new(
+                Component::Client,
+                "KubeconfigInvalid",
+                format!("The kubeconfig cannot be used: {message}"),
+            );
+            (diagnosis.next("kubectl config view"), message)
         }
-        Outcome::NoSuchHost(why) => {
+        Outcome::NoSuchHost(message) => {
             let sentence = "The host name of the kubeconfig's server does not resolve.";
             (
-                Answer::new(Component::Client, "NoSuchHost", sentence)
+                Diagnosis::new(Component::Client, "NoSuchHost", sentence)
                     .next("check the server address: kubectl config view --minify"),
-                why,
+                message,
             )
         }
-        Outcome::Stranger(why) => {
+        Outcome::Stranger(message) => {
             let sentence = "The kubeconfig's server is not a Kubernetes API server.";
             (
-                Answer::new(Component::Client, "NotAnApiServer", sentence)
+                Diagnosis::new(Component::Client, "NotAnApiServer", sentence)
                     .next("check the server address: kubectl config view --minify"),
-                why,
+                message,
             )
         }
-        Outcome::NoConnection(why) => {
+        Outcome::NoConnection(message) => {
             let sentence = "Cannot connect to the API server.";
-            let answer = Answer::new(Component::Apiserver, "Unreachable", sentence);
-            (answer.next("check that the API server is running (`trireme status`) and that the kubeconfig has its https:// address"), why)
+            let diagnosis = Diagnosis::new(Component::Apiserver, "Unreachable", sentence);
+            (diagnosis.next("check that the API server is running (`trireme status`) and that the kubeconfig has its https:// address"), message)
         }
-        Outcome::Silence(why) => {
+        Outcome::Silence(message) => {
             // The API server may time out because its store does.
-            let timed_out = Answer::new(Component::Apiserver, "Timeout", "The API server did not respond in time.");
-            (store::answer(facts).unwrap_or(timed_out), why)
+            let timed_out = Diagnosis::new(Component::Apiserver, "Timeout", "The API server did not respond in time.");
+            (store::diagnose(facts).unwrap_or(timed_out), message)
         }
-        Outcome::Distrust(why) => {
+        Outcome::Distrust(message) => {
             let sentence = "The API server's certificate is not signed by the kubeconfig's CA.";
-            let answer = Answer::new(Component::Authentication, "UnknownAuthority", sentence);
-            (answer.next("use this cluster's kubeconfig; the certificate-authority belongs to another cluster"), why)
+            let diagnosis = Diagnosis::new(Component::Authentication, "UnknownAuthority", sentence);
+            (
+                diagnosis.next("use this cluster's kubeconfig; the certificate-authority belongs to another cluster"),
+                message,
+            )
         }
-        Outcome::Misnamed(why) => {
+        Outcome::Misnamed(message) => {
             let sentence = "The API server's certificate is not valid for the host in the kubeconfig.";
-            let answer = Answer::new(Component::Client, "CertificateNameMismatch", sentence);
-            (answer.next("use a host that the certificate lists, or set the cluster's tls-server-name"), why)
+            let diagnosis = Diagnosis::new(Component::Client, "CertificateNameMismatch", sentence);
+            (diagnosis.next("use a host that the certificate lists, or set the cluster's tls-server-name"), message)
         }
-        Outcome::Outdated(why) => {
+        Outcome::Outdated(message) => {
             let sentence = "The API server's certificate has expired, by this machine's clock.";
-            let answer = Answer::new(Component::Apiserver, "CertificateExpired", sentence);
-            (answer.next("renew the API server's certificate, and start it again"), why)
+            let diagnosis = Diagnosis::new(Component::Apiserver, "CertificateExpired", sentence);
+            (diagnosis.next("renew the API server's certificate, and start it again"), message)
         }
-        Outcome::Premature(why) => {
+        Outcome::Premature(message) => {
             let sentence = "The API server's certificate is not valid yet, by this machine's clock.";
-            let answer = Answer::new(Component::Client, "CertificateNotYetValid", sentence);
-            (answer.next("check the clocks of this machine and of the certificate's issuer"), why)
+            let diagnosis = Diagnosis::new(Component::Client, "CertificateNotYetValid", sentence);
+            (diagnosis.next("check the clocks of this machine and of the certificate's issuer"), message)
         }
     };
-    Some(answer.call(call, text.as_str()))
+    Some(diagnosis.call(call, text.as_str()))
 }
 
-fn refused(facts: &Facts, call: &Call, status: &Status) -> Option<Answer> {
+fn diagnose_rejection(facts: &Facts, call: &Call, status: &Status) -> Option<Diagnosis> {
     let message = status.message.as_str();
-    let what = facts.named();
+    let subject = facts.subject_name();
     let is_dry_run = call.purpose == Purpose::Try;
     match status.code {
-        401 => Some(unauthorized(facts)),
+        401 => Some(diagnose_unauthorized(facts)),
         404 if !is_dry_run => None,
-        404 => Some(Answer::new(Component::Client, "NotFound", format!("{what} cannot be created: {message}."))),
-        409 => Some(Answer::new(Component::Client, "Conflict", format!("{what} was modified concurrently: {message}"))),
+        404 => Some(Diagnosis::new(Component::Client, "NotFound", format!("{subject} cannot be created: {message}."))),
+        409 => Some(Diagnosis::new(
+            Component::Client,
+            "Conflict",
+            format!("{subject} was modified concurrently: {message}"),
+        )),
         // Webhooks and policies choose their own status code.
         400 | 422 => {
-            let admission = denial::answer(&what, message).filter(|answer| answer.component == Component::Admission);
-            Some(admission.unwrap_or_else(|| invalid(&what, status)))
+            let admission =
+                denial::diagnose(&subject, message).filter(|diagnosis| diagnosis.component == Component::Admission);
+            Some(admission.unwrap_or_else(|| diagnose_invalid(&subject, status)))
         }
-        403 => denial::answer(&what, message),
-        429 if store::answer(facts).is_none() => {
+        403 => denial::diagnose(&subject, message),
+        429 if store::diagnose(facts).is_none() => {
             let sentence = format!("The API server is overloaded and throttled the request: {message}");
-            Some(Answer::new(Component::Apiserver, "TooManyRequests", sentence))
+            Some(Diagnosis::new(Component::Apiserver, "TooManyRequests", sentence))
         }
         _ => {
             let failed = || {
                 let reason = Some(status.reason.as_str()).filter(|r| !r.is_empty()).unwrap_or("InternalError");
-                Answer::new(Component::Apiserver, reason, format!("The API server failed: {message}"))
+                Diagnosis::new(Component::Apiserver, reason, format!("The API server failed: {message}"))
             };
-            let known = store::from_message(message)
-                .or_else(|| store::answer(facts))
-                .or_else(|| denial::answer(&what, message));
-            Some(known.unwrap_or_else(failed))
+            let specific = store::from_message(message)
+                .or_else(|| store::diagnose(facts))
+                .or_else(|| denial::diagnose(&subject, message));
+            Some(specific.unwrap_or_else(failed))
         }
     }
 }
 
-fn unauthorized(facts: &Facts) -> Answer {
+fn diagnose_unauthorized(facts: &Facts) -> Diagnosis {
     let renew = "get new credentials, and put them into the kubeconfig's user";
     match &facts.expired {
-        Some((what, at)) => {
-            let sentence = format!("The caller's {what} expired at {}.", time::format(*at));
-            Answer::new(Component::Authentication, "Expired", sentence).since(Some(*at)).next(renew)
+        Some((credential, at)) => {
+            let sentence = format!("The caller's {credential} expired at {}.", time::format(*at));
+            Diagnosis::new(Component::Authentication, "Expired", sentence).since(Some(*at)).next(renew)
         }
         None => {
             let sentence = "The API server rejected the token or certificate: it belongs to another cluster or was \
                             revoked.";
-            Answer::new(Component::Authentication, "Unauthorized", sentence).next(renew)
+            Diagnosis::new(Component::Authentication, "Unauthorized", sentence).next(renew)
         }
     }
 }
 
-fn invalid(what: &str, status: &Status) -> Answer {
+fn diagnose_invalid(subject: &str, status: &Status) -> Diagnosis {
     let causes = status.details.as_ref().map(|details| details.causes.as_slice()).unwrap_or_default();
     let fields: Vec<&str> = causes.iter().map(|cause| cause.field.as_str()).filter(|field| !field.is_empty()).collect();
     let sentence = match fields.as_slice() {
-        [] => format!("{what} is not valid: {}", status.message),
+        [] => format!("{subject} is not valid: {}", status.message),
         fields => {
             let problems: Vec<String> =
                 causes.iter().map(|cause| format!("{}: {}", cause.field, cause.message)).collect();
-            let word = if fields.len() == 1 { "field" } else { "fields" };
-            format!("{what} has {} invalid {word}: {}", fields.len(), problems.join("; "))
+            let noun = if fields.len() == 1 { "field" } else { "fields" };
+            format!("{subject} has {} invalid {noun}: {}", fields.len(), problems.join("; "))
         }
     };
     let reason = if status.reason == Reason::Invalid { "Invalid" } else { "BadRequest" };
-    Answer::new(Component::Validation, reason, sentence)
+    Diagnosis::new(Component::Validation, reason, sentence)
 }
 
 /// The caller may not list a resource that the diagnosis needs. `resource` is its plural name.
-pub(crate) fn hidden(facts: &Facts, resource: &str, known: &str) -> Option<Answer> {
-    let about = format!("resource \"{resource}\"");
+pub(crate) fn diagnose_forbidden_list(facts: &Facts, resource: &str, symptom: &str) -> Option<Diagnosis> {
+    let pattern = format!("resource \"{resource}\"");
     facts.calls.iter().find_map(|call| {
         let Outcome::Refused(status) = &call.outcome else { return None };
-        let answer = denial::answer(&facts.named(), &status.message).filter(|_| status.message.contains(&about))?;
-        let sentence = format!("{known} You lack permission to see the cause. {}", answer.sentence);
-        Some(Answer { sentence, ..answer }.call(call, status.message.as_str()))
+        let diagnosis =
+            denial::diagnose(&facts.subject_name(), &status.message).filter(|_| status.message.contains(&pattern))?;
+        let sentence = format!("{symptom} You lack permission to see the cause. {}", diagnosis.sentence);
+        Some(Diagnosis { sentence, ..diagnosis }.call(call, status.message.as_str()))
     })
 }
 
 /// The subject does not exist.
-pub(crate) fn absent(facts: &Facts) -> Option<Answer> {
+pub(crate) fn diagnose_not_found(facts: &Facts) -> Option<Diagnosis> {
     if facts.subject().is_some() {
         return None;
     }
     let missing = |call: &&Call| matches!(&call.outcome, Outcome::Refused(s) if s.code == 404 && call.purpose == Purpose::Subject);
     let call = facts.calls.iter().find(missing)?;
     let Outcome::Refused(status) = &call.outcome else { return None };
-    let about = &facts.about;
+    let subject = &facts.about;
     let elsewhere: Vec<&str> =
-        facts.all(&about.kind).filter(|o| o.name() == about.name).map(crate::Object::namespace).collect();
-    let answer = Answer::new(Component::Client, "NotFound", format!("{} does not exist.", facts.named()));
-    let answer = match elsewhere.first() {
-        Some(namespace) => {
-            answer.next(format!("there is one in namespace {namespace}: use{}", crate::text::flag(namespace)))
-        }
-        None => answer
+        facts.all(&subject.kind).filter(|o| o.name() == subject.name).map(crate::Object::namespace).collect();
+    let diagnosis = Diagnosis::new(Component::Client, "NotFound", format!("{} does not exist.", facts.subject_name()));
+    let diagnosis = match elsewhere.first() {
+        Some(namespace) => diagnosis
+            .next(format!("there is one in namespace {namespace}: use{}", crate::text::namespace_arg(namespace))),
+        None => diagnosis
             .next("check the cluster and namespace, or test the manifest with `trireme why -f FILE`")
             .next("if it was deleted, `trireme history KIND/NAME` shows by whom"),
     };
-    Some(answer.call(call, status.message.as_str()))
+    Some(diagnosis.call(call, status.message.as_str()))
 }
 
 /// The object does not exist, and a dry run of creating it succeeded.
-pub(crate) fn accepted(facts: &Facts) -> Answer {
-    let sentence = format!("The API server would accept {}; it has not been applied yet.", facts.named());
-    Answer::new(Component::None, "Accepted", sentence).next("kubectl apply -f FILE")
+pub(crate) fn accepted(facts: &Facts) -> Diagnosis {
+    let sentence = format!("The API server would accept {}; it has not been applied yet.", facts.subject_name());
+    Diagnosis::new(Component::None, "Accepted", sentence).next("kubectl apply -f FILE")
 }

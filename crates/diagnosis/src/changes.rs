@@ -3,18 +3,18 @@
 use jiff::{SignedDuration, Timestamp};
 use trireme_machinery::{meta, time};
 
-use crate::answer::{Answer, Component, Source};
+use crate::diagnosis::{Component, Diagnosis, Source};
 use crate::facts::{Facts, Subject};
-use crate::object::{Object, named};
+use crate::object::{Object, display_name};
 
 /// An earlier change is too unlikely to be the cause.
-const LOOK_BACK: SignedDuration = SignedDuration::from_hours(1);
+const LOOKBACK: SignedDuration = SignedDuration::from_hours(1);
 /// Conditions and Events round their times down to seconds.
 const ROUNDING: SignedDuration = SignedDuration::from_secs(1);
 const WORKLOADS: [&str; 4] = ["Deployment", "StatefulSet", "DaemonSet", "Job"];
 const MAX_RELATED: usize = 4;
 /// The control plane only reacts to changes.
-const CONTROL_PLANE: [&str; 6] = [
+const CONTROL_PLANE_USERS: [&str; 6] = [
     "system:apiserver",
     "system:cloud-controller-manager",
     "system:kube-",
@@ -40,14 +40,14 @@ pub struct Change {
 
 /// The objects whose changes may explain a fault: the subject, its controller, and the workloads in the evidence.
 #[must_use]
-pub fn related_objects(facts: &Facts, answer: &Answer) -> Vec<Subject> {
-    let Some(subject) = facts.subject().filter(|_| !matches!(answer.component, Component::None | Component::Store))
+pub fn related_objects(facts: &Facts, diagnosis: &Diagnosis) -> Vec<Subject> {
+    let Some(subject) = facts.subject().filter(|_| !matches!(diagnosis.component, Component::None | Component::Store))
     else {
         return Vec::new();
     };
     let is_cited = |object: &&Object| {
         let prefix = format!("{object} ");
-        answer.evidence.iter().any(|evidence| evidence.reference.starts_with(&prefix))
+        diagnosis.evidence.iter().any(|evidence| evidence.reference.starts_with(&prefix))
     };
     let workloads = WORKLOADS.iter().flat_map(|kind| facts.all(kind)).filter(is_cited);
     let workloads = workloads.map(|object| in_same_namespace(object, object.kind(), object.name()));
@@ -64,15 +64,15 @@ pub fn related_objects(facts: &Facts, answer: &Answer) -> Vec<Subject> {
 
 /// Adds the last change by a user before the fault began, if there is a recent one.
 #[must_use]
-pub fn cite_change(answer: Answer, changes: &[Change], now: Timestamp) -> Answer {
-    let started = answer.since.unwrap_or(now);
-    let preceded = |change: &&Change| (-ROUNDING..=LOOK_BACK).contains(&started.duration_since(change.time));
-    let by_user = |change: &&Change| !CONTROL_PLANE.iter().any(|prefix| change.user.starts_with(prefix));
+pub fn cite_change(diagnosis: Diagnosis, changes: &[Change], now: Timestamp) -> Diagnosis {
+    let started = diagnosis.since.unwrap_or(now);
+    let preceded = |change: &&Change| (-ROUNDING..=LOOKBACK).contains(&started.duration_since(change.time));
+    let by_user = |change: &&Change| !CONTROL_PLANE_USERS.iter().any(|prefix| change.user.starts_with(prefix));
     let Some(change) = changes.iter().filter(preceded).filter(by_user).max_by_key(|change| change.revision) else {
-        return answer;
+        return diagnosis;
     };
     let Subject { kind, namespace, name } = &change.object;
-    let reference = format!("{} revision {}", named(kind, namespace, name), change.revision);
+    let reference = format!("{} revision {}", display_name(kind, namespace, name), change.revision);
     let text = format!(
         "the last change before the fault, by {} at {}: {}",
         change.user,
@@ -81,7 +81,7 @@ pub fn cite_change(answer: Answer, changes: &[Change], now: Timestamp) -> Answer
     );
     let scope = if namespace.is_empty() { String::new() } else { format!(" -n {namespace}") };
     let command = format!("trireme history {}/{name}{scope}", kind.to_lowercase());
-    answer.evidence(Source::Audit, reference, text).next(command)
+    diagnosis.evidence(Source::Audit, reference, text).next(command)
 }
 
 /// The workload that controls an object. A Deployment names its ReplicaSets after itself and the template's hash.
@@ -112,8 +112,8 @@ mod tests {
         Subject { kind: kind.to_owned(), namespace: "shop".to_owned(), name: name.to_owned() }
     }
 
-    fn fault(since: i64) -> Answer {
-        Answer::new(Component::Image, "ErrImagePull", "").since(Some(at(since)))
+    fn fault(since: i64) -> Diagnosis {
+        Diagnosis::new(Component::Image, "ErrImagePull", "").since(Some(at(since)))
     }
 
     #[test]
@@ -127,10 +127,10 @@ mod tests {
         };
         let controller = "system:serviceaccount:kube-system:deployment-controller";
         let changes = [change(10, "ann"), change(20, "bob"), change(21, controller), change(40, "eve")];
-        let answer = cite_change(fault(25), &changes, at(50));
-        assert_eq!(answer.evidence[0].reference, "Deployment shop/web revision 20");
-        assert!(answer.evidence[0].text.contains("by bob"));
-        assert_eq!(answer.next, ["trireme history deployment/web -n shop"]);
+        let diagnosis = cite_change(fault(25), &changes, at(50));
+        assert_eq!(diagnosis.evidence[0].reference, "Deployment shop/web revision 20");
+        assert!(diagnosis.evidence[0].text.contains("by bob"));
+        assert_eq!(diagnosis.next, ["trireme history deployment/web -n shop"]);
         for since in [5, 4000] {
             assert_eq!(cite_change(fault(since), &changes, at(4000)), fault(since));
         }
@@ -144,6 +144,6 @@ mod tests {
         let mut facts = Facts::new(at(0), subject("Pod", "p"));
         facts.add("Pod", [Object(json!({"metadata": metadata}))]);
         assert_eq!(related_objects(&facts, &fault(0)), [subject("Pod", "p"), subject("Deployment", "web")]);
-        assert_eq!(related_objects(&facts, &Answer::new(Component::None, "Healthy", "")), []);
+        assert_eq!(related_objects(&facts, &Diagnosis::new(Component::None, "Healthy", "")), []);
     }
 }

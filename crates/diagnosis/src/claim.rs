@@ -2,7 +2,7 @@
 
 use trireme_machinery::quantity::Quantity;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
 
@@ -10,70 +10,70 @@ use crate::object::Object;
 const PENDING_REASONS: [&str; 5] =
     ["ProvisioningFailed", "FailedBinding", "WaitForFirstConsumer", "WaitForPodScheduled", "ExternalProvisioning"];
 /// The annotation of the default StorageClass.
-const DEFAULT: &str = "storageclass.kubernetes.io/is-default-class";
+const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 /// The node to provision a volume on. The scheduler sets it once a Pod that uses the claim fits there.
-const SELECTED: &str = "volume.kubernetes.io/selected-node";
+const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The provisioner of classes whose volumes are created by hand.
 const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 
 /// Why a claim is pending, unless it is waiting for its Pod to be scheduled.
-pub(crate) fn answer(facts: &Facts, claim: &Object) -> Option<Answer> {
+pub(crate) fn diagnose(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
     match claim.text("/status/phase") {
         "Bound" => facts
             .find("PersistentVolume", "", claim.text("/spec/volumeName"))
-            .and_then(|volume| stranded(facts, volume)),
+            .and_then(|volume| diagnose_missing_node(facts, volume)),
         "Lost" => {
             let sentence = format!("{claim} has lost its volume {}.", claim.text("/spec/volumeName"));
-            Some(Answer::new(Component::Volume, "ClaimLost", sentence).field(claim, "status.phase", "Lost"))
+            Some(Diagnosis::new(Component::Volume, "ClaimLost", sentence).field(claim, "status.phase", "Lost"))
         }
-        _ => provisioning(facts, claim).or_else(|| Some(pending(facts, claim))),
+        _ => diagnose_provisioning(facts, claim).or_else(|| Some(diagnose_pending(facts, claim))),
     }
 }
 
 /// A volume that is pinned to a node which no longer exists.
-pub(crate) fn stranded(facts: &Facts, volume: &Object) -> Option<Answer> {
+pub(crate) fn diagnose_missing_node(facts: &Facts, volume: &Object) -> Option<Diagnosis> {
     let [term] = volume.list("/spec/nodeAffinity/required/nodeSelectorTerms") else { return None };
     let requirements = ["matchFields", "matchExpressions"].iter().filter_map(|field| term[field].as_array()).flatten();
-    let node = requirements.filter(|one| one["operator"] == "In").find_map(|one| {
-        let [node] = one["values"].as_array()?.as_slice() else { return None };
-        node.as_str().filter(|_| one["key"] == HOSTNAME || one["key"] == "metadata.name")
+    let node = requirements.filter(|requirement| requirement["operator"] == "In").find_map(|requirement| {
+        let [node] = requirement["values"].as_array()?.as_slice() else { return None };
+        node.as_str().filter(|_| requirement["key"] == HOSTNAME || requirement["key"] == "metadata.name")
     })?;
     if !facts.lacks("Node", |other| other.name() == node || other.label(HOSTNAME) == node) {
         return None;
     }
     let sentence = format!("{volume} is on the node {node}, which no longer exists.");
-    let answer =
-        Answer::new(Component::Volume, "VolumeNodeNotFound", sentence).field(volume, "spec.nodeAffinity", node);
-    Some(answer.next(format!("bring {node} back, or delete the claim and its Pod to start with an empty volume")))
+    let diagnosis =
+        Diagnosis::new(Component::Volume, "VolumeNodeNotFound", sentence).field(volume, "spec.nodeAffinity", node);
+    Some(diagnosis.next(format!("bring {node} back, or delete the claim and its Pod to start with an empty volume")))
 }
 
 /// The names of the Pod's claims, including those of its ephemeral volumes.
-fn names(pod: &Object) -> impl Iterator<Item = String> {
+fn claim_names(pod: &Object) -> impl Iterator<Item = String> {
     pod.list("/spec/volumes").iter().filter_map(move |volume| {
-        let named = volume["persistentVolumeClaim"]["claimName"].as_str().map(str::to_owned);
+        let claim_name = volume["persistentVolumeClaim"]["claimName"].as_str().map(str::to_owned);
         let ephemeral_name = || Some(format!("{}-{}", pod.name(), volume["name"].as_str()?));
-        named.or_else(|| if volume["ephemeral"].is_object() { ephemeral_name() } else { None })
+        claim_name.or_else(|| if volume["ephemeral"].is_object() { ephemeral_name() } else { None })
     })
 }
 
 /// The Pods with a volume of the claim.
-pub(crate) fn users<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterator<Item = &'a Object> {
+pub(crate) fn consumers<'a>(facts: &'a Facts, claim: &'a Object) -> impl Iterator<Item = &'a Object> {
     let in_namespace = move |pod: &&Object| pod.namespace() == claim.namespace();
-    facts.all("Pod").filter(in_namespace).filter(move |pod| names(pod).any(|name| name == claim.name()))
+    facts.all("Pod").filter(in_namespace).filter(move |pod| claim_names(pod).any(|name| name == claim.name()))
 }
 
 /// The claim that keeps the Pod from being scheduled.
-pub(crate) fn of_pod(facts: &Facts, pod: &Object) -> Option<Answer> {
-    names(pod).find_map(|name| {
+pub(crate) fn diagnose_pod_claims(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    claim_names(pod).find_map(|name| {
         match facts.find("PersistentVolumeClaim", pod.namespace(), &name) {
             // No volume has been requested yet, so no provisioner is late.
-            Some(claim) if awaited(facts, claim).is_some() && !is_statically_provisioned(facts, claim) => None,
-            Some(claim) => answer(facts, claim),
+            Some(claim) if awaited_consumer(facts, claim).is_some() && !is_statically_provisioned(facts, claim) => None,
+            Some(claim) => diagnose(facts, claim),
             None if facts.lacks("PersistentVolumeClaim", |claim| claim.name() == name) => {
                 let sentence = format!("{pod} names the claim {name}, which does not exist.");
-                let answer = Answer::new(Component::Volume, "PersistentVolumeClaimNotFound", sentence);
-                Some(answer.field(pod, "spec.volumes", name).next("create the claim, in the Pod's namespace"))
+                let diagnosis = Diagnosis::new(Component::Volume, "PersistentVolumeClaimNotFound", sentence);
+                Some(diagnosis.field(pod, "spec.volumes", name).next("create the claim, in the Pod's namespace"))
             }
             None => None,
         }
@@ -81,36 +81,36 @@ pub(crate) fn of_pod(facts: &Facts, pod: &Object) -> Option<Answer> {
 }
 
 /// A fault of one of the Pod's claims that no scheduling attempt can overcome.
-pub(crate) fn blocks_scheduling(facts: &Facts, pod: &Object) -> Option<Answer> {
-    let claims = names(pod).filter_map(|name| facts.find("PersistentVolumeClaim", pod.namespace(), &name));
+pub(crate) fn blocks_scheduling(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    let claims = claim_names(pod).filter_map(|name| facts.find("PersistentVolumeClaim", pod.namespace(), &name));
     claims.into_iter().find_map(|claim| match claim.text("/status/phase") {
-        "Bound" => answer(facts, claim),
-        _ => provisioning(facts, claim),
+        "Bound" => diagnose(facts, claim),
+        _ => diagnose_provisioning(facts, claim),
     })
 }
 
 /// The node that the volume is to be created on is down, or the provisioner has reported a failure.
-fn provisioning(facts: &Facts, claim: &Object) -> Option<Answer> {
-    let selected = facts.find("Node", "", claim.annotation(SELECTED));
+fn diagnose_provisioning(facts: &Facts, claim: &Object) -> Option<Diagnosis> {
+    let selected = facts.find("Node", "", claim.annotation(SELECTED_NODE));
     if let Some(cause) = selected.and_then(|node| crate::node::heartbeat_lost(facts, node)) {
-        return Some(cause.field(claim, SELECTED, claim.annotation(SELECTED)));
+        return Some(cause.field(claim, SELECTED_NODE, claim.annotation(SELECTED_NODE)));
     }
-    let Class::Known(class) = class(facts, claim) else { return None };
+    let Class::Found(class) = resolve_class(facts, claim) else { return None };
     let failure =
-        facts.event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NO_PROVISIONER)?;
+        facts.latest_event(claim, &["ProvisioningFailed"]).filter(|_| class.text("/provisioner") != NO_PROVISIONER)?;
     let sentence = format!("{} cannot provision {claim}: {}", class.text("/provisioner"), failure.note());
-    let answer = Answer::new(Component::Volume, "ProvisioningFailed", sentence).event(failure);
+    let diagnosis = Diagnosis::new(Component::Volume, "ProvisioningFailed", sentence).event(failure);
     Some(
-        answer
+        diagnosis
             .next("recreate the claim with what its class supports, or with another class; see the provisioner's log"),
     )
 }
 
-fn pending(facts: &Facts, claim: &Object) -> Answer {
-    let class = class(facts, claim);
+fn diagnose_pending(facts: &Facts, claim: &Object) -> Diagnosis {
+    let class = resolve_class(facts, claim);
     let requested = claim.text("/spec/resources/requests/storage");
     let (reason, sentence, next) = match &class {
-        Class::Unknown(name) => {
+        Class::NotFound(name) => {
             let message = format!("{claim} is waiting for a volume of the class {name}, which does not exist.");
             ("StorageClassNotFound", message, "kubectl get storageclass: name one of these, or create it".to_owned())
         }
@@ -119,11 +119,11 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
             let next = "create a volume that fits, or use a storage class with a provisioner".to_owned();
             ("FailedBinding", message, next)
         }
-        Class::Known(class) if waits_for_consumer(class) && users(facts, claim).next().is_none() => {
+        Class::Found(class) if waits_for_consumer(class) && consumers(facts, claim).next().is_none() => {
             let message = format!("{claim} gets its volume when a Pod that uses it has a node; none does yet.");
             ("WaitForFirstConsumer", message, "create the Pod".to_owned())
         }
-        Class::Known(class) if class.text("/provisioner") == NO_PROVISIONER => {
+        Class::Found(class) if class.text("/provisioner") == NO_PROVISIONER => {
             let class = class.name();
             let message = format!(
                 "{claim} is waiting for a volume of the class {class}, which is provisioned manually, and none matches."
@@ -132,9 +132,9 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
                 format!("create a PersistentVolume of the class {class} with {requested}, where the Pod can run");
             ("FailedBinding", message, next)
         }
-        Class::Known(class) => {
+        Class::Found(class) => {
             let provisioner = class.text("/provisioner");
-            let on_node = match claim.annotation(SELECTED) {
+            let on_node = match claim.annotation(SELECTED_NODE) {
                 "" => String::new(),
                 node => format!(" on node {node}"),
             };
@@ -143,38 +143,38 @@ fn pending(facts: &Facts, claim: &Object) -> Answer {
         }
         Class::Unreadable => ("Pending", format!("{claim} is waiting for a volume."), String::new()),
     };
-    let answer = Answer::new(Component::Volume, reason, format!("{sentence}{}", candidates(facts, claim)));
-    let answer = match facts.event(claim, &PENDING_REASONS) {
-        Some(event) => answer.event(event),
-        None => answer.since(claim.created()).field(claim, "status.phase", "Pending"),
+    let diagnosis = Diagnosis::new(Component::Volume, reason, format!("{sentence}{}", capacity_note(facts, claim)));
+    let diagnosis = match facts.latest_event(claim, &PENDING_REASONS) {
+        Some(event) => diagnosis.event(event),
+        None => diagnosis.since(claim.created()).field(claim, "status.phase", "Pending"),
     };
-    if next.is_empty() { answer } else { answer.next(next) }
+    if next.is_empty() { diagnosis } else { diagnosis.next(next) }
 }
 
 enum Class<'a> {
-    Known(&'a Object),
-    Unknown(String),
+    Found(&'a Object),
+    NotFound(String),
     /// The claim has an empty class, or has none and there is no default.
     None,
     /// Classes could not be read.
     Unreadable,
 }
 
-fn class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
-    let named = claim.at("/spec/storageClassName").as_str();
-    let found = match named {
+fn resolve_class<'a>(facts: &'a Facts, claim: &Object) -> Class<'a> {
+    let class_name = claim.at("/spec/storageClassName").as_str();
+    let found = match class_name {
         Some("") => return Class::None,
         Some(name) => facts.find("StorageClass", "", name),
-        None => facts.all("StorageClass").find(|class| class.annotation(DEFAULT) == "true"),
+        None => facts.all("StorageClass").find(|class| class.annotation(DEFAULT_CLASS) == "true"),
     };
-    match (found, named) {
-        (Some(class), _) => Class::Known(class),
-        _ if !facts.knows("StorageClass") => Class::Unreadable,
+    match (found, class_name) {
+        (Some(class), _) => Class::Found(class),
+        _ if !facts.is_fully_listed("StorageClass") => Class::Unreadable,
         // A volume may be of a class that exists by name only.
         (None, Some(name)) if facts.all("PersistentVolume").any(|v| v.text("/spec/storageClassName") == name) => {
             Class::None
         }
-        (None, Some(name)) => Class::Unknown(name.to_owned()),
+        (None, Some(name)) => Class::NotFound(name.to_owned()),
         (None, None) => Class::None,
     }
 }
@@ -185,21 +185,23 @@ fn waits_for_consumer(class: &Object) -> bool {
 }
 
 fn is_statically_provisioned(facts: &Facts, claim: &Object) -> bool {
-    matches!(class(facts, claim), Class::Known(class) if class.text("/provisioner") == NO_PROVISIONER)
+    matches!(resolve_class(facts, claim), Class::Found(class) if class.text("/provisioner") == NO_PROVISIONER)
 }
 
 /// The unscheduled Pod that the claim is waiting for.
-pub(crate) fn awaited<'a>(facts: &'a Facts, claim: &'a Object) -> Option<&'a Object> {
-    let is_open = !matches!(claim.text("/status/phase"), "Bound" | "Lost") && claim.annotation(SELECTED).is_empty();
-    let waits = is_open && matches!(class(facts, claim), Class::Known(class) if waits_for_consumer(class));
-    users(facts, claim).find(|pod| waits && pod.text("/spec/nodeName").is_empty())
+pub(crate) fn awaited_consumer<'a>(facts: &'a Facts, claim: &'a Object) -> Option<&'a Object> {
+    let is_unbound =
+        !matches!(claim.text("/status/phase"), "Bound" | "Lost") && claim.annotation(SELECTED_NODE).is_empty();
+    let waits = is_unbound && matches!(resolve_class(facts, claim), Class::Found(class) if waits_for_consumer(class));
+    consumers(facts, claim).find(|pod| waits && pod.text("/spec/nodeName").is_empty())
 }
 
-/// Lists the available volumes, where that helps.
-fn candidates(facts: &Facts, claim: &Object) -> String {
+/// A note on the largest available volume, if the claim requests more than that.
+fn capacity_note(facts: &Facts, claim: &Object) -> String {
     let size = |text: &str| Quantity::parse(text).ok();
-    let free: Vec<&Object> = facts.all("PersistentVolume").filter(|v| v.text("/status/phase") == "Available").collect();
-    let largest = free.iter().filter_map(|volume| size(volume.text("/spec/capacity/storage"))).max();
+    let available: Vec<&Object> =
+        facts.all("PersistentVolume").filter(|v| v.text("/status/phase") == "Available").collect();
+    let largest = available.iter().filter_map(|volume| size(volume.text("/spec/capacity/storage"))).max();
     match (largest, size(claim.text("/spec/resources/requests/storage"))) {
         (Some(largest), Some(requested)) if requested > largest => {
             format!(" It requests {requested}; the largest available volume has {largest}.")

@@ -5,49 +5,54 @@ use jiff::{SignedDuration, Timestamp};
 use trireme_machinery::cron::Schedule;
 use trireme_machinery::time;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
-use crate::text::{flag, quoted};
+use crate::text::{namespace_arg, quoted};
 use crate::{leaders, workload};
 
 /// How late a controller may be.
-const SLACK: SignedDuration = SignedDuration::from_secs(15);
+const START_TOLERANCE: SignedDuration = SignedDuration::from_secs(15);
 
-pub(crate) fn answer(facts: &Facts, cron: &Object) -> Option<Answer> {
-    if cron.at("/spec/suspend") == true {
+pub(crate) fn diagnose(facts: &Facts, cronjob: &Object) -> Option<Diagnosis> {
+    if cronjob.at("/spec/suspend") == true {
         return None;
     }
-    let text = cron.text("/spec/schedule");
+    let text = cronjob.text("/spec/schedule");
     let schedule = Schedule::parse(text).ok()?;
-    let last = cron.time("/status/lastScheduleTime").or(cron.created())?;
-    let times = zones(facts, cron, &schedule).into_iter().map(|zone| schedule.next(last, &zone));
+    let last = cronjob.time("/status/lastScheduleTime").or(cronjob.created())?;
+    let times = zones(facts, cronjob, &schedule).into_iter().map(|zone| schedule.next(last, &zone));
     let Some(due) = times.max()? else {
-        let sentence = format!("The schedule of {cron} matches no date.");
-        return Some(Answer::new(Component::Client, "InvalidSchedule", sentence).field(cron, "spec.schedule", text));
+        let sentence = format!("The schedule of {cronjob} matches no date.");
+        return Some(Diagnosis::new(Component::Client, "InvalidSchedule", sentence).field(
+            cronjob,
+            "spec.schedule",
+            text,
+        ));
     };
     // A change of the schedule, or the end of a suspension, can make a run due that has long passed.
-    let waiting_since = due.max(cron.written().unwrap_or(due));
-    if facts.now.duration_since(waiting_since) <= SLACK {
+    let waiting_since = due.max(cronjob.last_written().unwrap_or(due));
+    if facts.now.duration_since(waiting_since) <= START_TOLERANCE {
         return None;
     }
-    let controllers_run = !matches!(Leader::Controllers.state(facts), LeaderState::Expired(_));
-    let by_its_spec =
-        forbidden(facts, cron, due).or_else(|| past_deadline(facts, cron, due)).filter(|_| controllers_run);
-    let answer = by_its_spec.unwrap_or_else(|| {
-        workload::controllers(facts, cron, &format!("has not started the run of {}", time::format(due)))
+    let controllers_running = !matches!(Leader::Controllers.state(facts), LeaderState::Expired(_));
+    let blocked_by_spec = diagnose_still_active(facts, cronjob, due)
+        .or_else(|| diagnose_missed_deadline(facts, cronjob, due))
+        .filter(|_| controllers_running);
+    let diagnosis = blocked_by_spec.unwrap_or_else(|| {
+        workload::diagnose_controller(facts, cronjob, &format!("has not started the run of {}", time::format(due)))
     });
-    let shown = cron.time("/status/lastScheduleTime").map_or_else(|| "missing".to_owned(), time::format);
-    Some(Answer { since: Some(due), ..answer }.field(cron, "status.lastScheduleTime", shown))
+    let last_schedule = cronjob.time("/status/lastScheduleTime").map_or_else(|| "missing".to_owned(), time::format);
+    Some(Diagnosis { since: Some(due), ..diagnosis }.field(cronjob, "status.lastScheduleTime", last_schedule))
 }
 
-/// The zones that the schedule may be evaluated in. Without one of its own it is UTC in Trireme, but in Kubernetes it is the
-/// controller manager's local zone, which the API does not show.
-fn zones(facts: &Facts, cron: &Object, schedule: &Schedule) -> Vec<TimeZone> {
-    match schedule.zone.as_deref().or(cron.at("/spec/timeZone").as_str()) {
+/// The zones that the schedule may be evaluated in. Without one of its own it is UTC in Trireme, but in Kubernetes it
+/// is the controller manager's local zone, which the API does not show.
+fn zones(facts: &Facts, cronjob: &Object, schedule: &Schedule) -> Vec<TimeZone> {
+    match schedule.zone.as_deref().or(cronjob.at("/spec/timeZone").as_str()) {
         Some(name) => time::zone(name).into_iter().collect(),
-        None if leaders::controllers_are_triremes(facts) => vec![TimeZone::UTC],
+        None if leaders::has_only_trireme_controllers(facts) => vec![TimeZone::UTC],
         None => (-24..=28)
             .filter_map(|half_hours| Offset::from_seconds(half_hours * 1800).ok())
             .map(TimeZone::fixed)
@@ -56,23 +61,25 @@ fn zones(facts: &Facts, cron: &Object, schedule: &Schedule) -> Vec<TimeZone> {
 }
 
 /// An earlier run is still active, and the CronJob allows no second one.
-fn forbidden(facts: &Facts, cron: &Object, due: Timestamp) -> Option<Answer> {
+fn diagnose_still_active(facts: &Facts, cronjob: &Object, due: Timestamp) -> Option<Diagnosis> {
     let name =
-        cron.at("/status/active/0/name").as_str().filter(|_| cron.text("/spec/concurrencyPolicy") == "Forbid")?;
-    let stuck = facts.find("Job", cron.namespace(), name).and_then(|job| workload::answer(facts, job));
-    let answer = stuck.unwrap_or_else(|| {
-        let sentence = format!("{cron} has not started the run of {}: Job {name} is still active.", time::format(due));
-        let next = format!("kubectl logs {}{}", quoted(&format!("job/{name}")), flag(cron.namespace()));
-        Answer::new(Component::Workload, "JobAlreadyActive", sentence).next(next)
+        cronjob.at("/status/active/0/name").as_str().filter(|_| cronjob.text("/spec/concurrencyPolicy") == "Forbid")?;
+    let stuck = facts.find("Job", cronjob.namespace(), name).and_then(|job| workload::diagnose(facts, job));
+    let diagnosis = stuck.unwrap_or_else(|| {
+        let sentence =
+            format!("{cronjob} has not started the run of {}: Job {name} is still active.", time::format(due));
+        let next = format!("kubectl logs {}{}", quoted(&format!("job/{name}")), namespace_arg(cronjob.namespace()));
+        Diagnosis::new(Component::Workload, "JobAlreadyActive", sentence).next(next)
     });
-    Some(answer.field(cron, "spec.concurrencyPolicy", "Forbid"))
+    Some(diagnosis.field(cronjob, "spec.concurrencyPolicy", "Forbid"))
 }
 
 /// The run was skipped because it could not start in time.
-fn past_deadline(facts: &Facts, cron: &Object, due: Timestamp) -> Option<Answer> {
-    let deadline = cron.number("/spec/startingDeadlineSeconds").filter(|deadline| facts.age(due) > *deadline)?;
-    let sentence = format!("{cron} skipped the run of {}, which did not start within {deadline} s.", time::format(due));
-    let answer = Answer::new(Component::Client, "MissSchedule", sentence);
-    let answer = answer.field(cron, "spec.startingDeadlineSeconds", deadline.to_string());
-    Some(answer.next("wait for the next run, or raise startingDeadlineSeconds"))
+fn diagnose_missed_deadline(facts: &Facts, cronjob: &Object, due: Timestamp) -> Option<Diagnosis> {
+    let deadline = cronjob.number("/spec/startingDeadlineSeconds").filter(|deadline| facts.age(due) > *deadline)?;
+    let sentence =
+        format!("{cronjob} skipped the run of {}, which did not start within {deadline} s.", time::format(due));
+    let diagnosis = Diagnosis::new(Component::Client, "MissSchedule", sentence);
+    let diagnosis = diagnosis.field(cronjob, "spec.startingDeadlineSeconds", deadline.to_string());
+    Some(diagnosis.next("wait for the next run, or raise startingDeadlineSeconds"))
 }

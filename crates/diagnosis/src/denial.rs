@@ -1,10 +1,11 @@
-//! Identifies the component that rejected a request from the error message, whether the caller or a controller received it.
+//! Identifies the component that rejected a request from the error message, whether the caller or a controller received
+//! it.
 
-use crate::answer::{Answer, Component};
-use crate::text::{between, flag, quoted};
+use crate::diagnosis::{Component, Diagnosis};
+use crate::text::{between, namespace_arg, quoted};
 
 /// Admission messages and their reasons. The first match counts.
-const ADMISSION: [(&str, &str); 16] = [
+const ADMISSION_REASONS: [(&str, &str); 16] = [
     ("exceeded quota", "ExceededQuota"),
     ("failed quota", "FailedQuota"),
     ("insufficient quota", "InsufficientQuota"),
@@ -23,47 +24,47 @@ const ADMISSION: [(&str, &str); 16] = [
     ("is forbidden", "Forbidden"),
 ];
 
-/// The diagnosis if the message is a rejection. `what` names the object of the request.
-pub(crate) fn answer(what: &str, message: &str) -> Option<Answer> {
-    if let Some(denied) = Denied::read(message) {
-        return Some(denied.answer());
+/// The diagnosis if the message is a rejection. `subject` names the object of the request.
+pub(crate) fn diagnose(subject: &str, message: &str) -> Option<Diagnosis> {
+    if let Some(denial) = AuthzDenial::parse(message) {
+        return Some(denial.to_diagnosis());
     }
     if message.contains("attempting to grant RBAC permissions not currently held") {
-        let sentence = format!("{what} would grant more than its author may do: {message}");
-        return Some(Answer::new(Component::Authorization, "Escalation", sentence));
+        let sentence = format!("{subject} would grant more than its author may do: {message}");
+        return Some(Diagnosis::new(Component::Authorization, "Escalation", sentence));
     }
     // The rest is free text from the webhook or policy.
-    let own = message.split("denied ").next().unwrap_or_default();
-    if own.contains(" is invalid: ") || own.contains("strict decoding error") {
-        return Some(Answer::new(Component::Validation, "Invalid", format!("{what} is not valid: {message}")));
+    let prefix = message.split("denied ").next().unwrap_or_default();
+    if prefix.contains(" is invalid: ") || prefix.contains("strict decoding error") {
+        return Some(Diagnosis::new(Component::Validation, "Invalid", format!("{subject} is not valid: {message}")));
     }
-    let (_, reason) = ADMISSION.iter().find(|(mark, _)| message.contains(mark))?;
+    let (_, reason) = ADMISSION_REASONS.iter().find(|(pattern, _)| message.contains(pattern))?;
     let rejecter = rejecting_rule(reason, message)
-        .map(|rejecter| format!("{rejecter} refused {what}"))
-        .unwrap_or(format!("{what} was refused"));
-    Some(Answer::new(Component::Admission, *reason, format!("{rejecter}: {}", strip_prefix(message))))
+        .map(|rejecter| format!("{rejecter} rejected {subject}"))
+        .unwrap_or(format!("{subject} was rejected"));
+    Some(Diagnosis::new(Component::Admission, *reason, format!("{rejecter}: {}", strip_prefix(message))))
 }
 
 /// Which quota, webhook or policy it was.
 fn rejecting_rule(reason: &str, message: &str) -> Option<String> {
-    let named = |before, after, kind: &str| Some(format!("{kind} {}", between(message, before, after)?));
+    let extract = |before, after, kind: &str| Some(format!("{kind} {}", between(message, before, after)?));
     match reason {
-        "ExceededQuota" => named("exceeded quota: ", ",", "ResourceQuota"),
-        "FailedQuota" => named("failed quota: ", ":", "ResourceQuota"),
-        "PodSecurity" => named("violates PodSecurity \"", "\"", "The Pod security standard"),
-        "WebhookDenied" | "WebhookFailed" => named("webhook \"", "\"", "The admission webhook"),
-        "ValidatingAdmissionPolicy" => named("ValidatingAdmissionPolicy '", "'", "ValidatingAdmissionPolicy"),
+        "ExceededQuota" => extract("exceeded quota: ", ",", "ResourceQuota"),
+        "FailedQuota" => extract("failed quota: ", ":", "ResourceQuota"),
+        "PodSecurity" => extract("violates PodSecurity \"", "\"", "The Pod security standard"),
+        "WebhookDenied" | "WebhookFailed" => extract("webhook \"", "\"", "The admission webhook"),
+        "ValidatingAdmissionPolicy" => extract("ValidatingAdmissionPolicy '", "'", "ValidatingAdmissionPolicy"),
         _ => None,
     }
 }
 
 /// The message without the prefix that all rejections have.
 fn strip_prefix(message: &str) -> &str {
-    message.split_once(" is forbidden: ").map_or(message, |(_, why)| why)
+    message.split_once(" is forbidden: ").map_or(message, |(_, reason)| reason)
 }
 
 /// An authorizer's message: `User "ann" cannot get resource "pods" in API group "" in the namespace "default"`.
-struct Denied<'a> {
+struct AuthzDenial<'a> {
     user: &'a str,
     verb: &'a str,
     resource: &'a str,
@@ -71,8 +72,8 @@ struct Denied<'a> {
     namespace: &'a str,
 }
 
-impl<'a> Denied<'a> {
-    fn read(message: &'a str) -> Option<Self> {
+impl<'a> AuthzDenial<'a> {
+    fn parse(message: &'a str) -> Option<Self> {
         let (_, rest) = message.split_once("User \"")?;
         let (user, rest) = rest.split_once("\" cannot ")?;
         let (verb, rest) = rest.split_once(' ')?;
@@ -81,32 +82,34 @@ impl<'a> Denied<'a> {
         Some(Self { user, verb, resource, group, namespace: between(rest, "namespace \"", "\"").unwrap_or_default() })
     }
 
-    fn answer(&self) -> Answer {
+    fn to_diagnosis(&self) -> Diagnosis {
         let Self { user, verb, resource, group, namespace } = self;
         if *user == "system:anonymous" {
             let sentence = "The request has no valid credentials, and anonymous access is denied.";
-            return Answer::new(Component::Authentication, "Anonymous", sentence)
+            return Diagnosis::new(Component::Authentication, "Anonymous", sentence)
                 .next("kubectl config view --minify: does its user have a token or a client certificate?");
         }
         let scope = if namespace.is_empty() { String::new() } else { format!(" in namespace {namespace}") };
-        let full = if group.is_empty() { (*resource).to_owned() } else { format!("{resource}.{group}") };
-        let sentence = format!("No rule allows {user} to {verb} {full}{scope}.");
-        // Through a cluster-wide request only a ClusterRole helps.
+        let group_resource = if group.is_empty() { (*resource).to_owned() } else { format!("{resource}.{group}") };
+        let sentence = format!("No rule allows {user} to {verb} {group_resource}{scope}.");
+        // A cluster-wide request can only be allowed by a ClusterRole.
         let (role, binding) =
             if namespace.is_empty() { ("clusterrole", "clusterrolebinding") } else { ("role", "rolebinding") };
-        let n = flag(namespace);
+        let namespace_flag = namespace_arg(namespace);
         let name = quoted(&format!("{verb}-{}", resource.replace('/', "-")));
         let subject = match user.strip_prefix("system:serviceaccount:") {
             Some(account) => format!("--serviceaccount={}", quoted(account)),
             None => format!("--user={}", quoted(user)),
         };
-        let (requested, full) = (quoted(verb), quoted(&full));
-        Answer::new(Component::Authorization, "Forbidden", sentence)
+        let (quoted_verb, group_resource) = (quoted(verb), quoted(&group_resource));
+        Diagnosis::new(Component::Authorization, "Forbidden", sentence)
             .next(format!(
                 "this rule would allow it: apiGroups [\"{group}\"], resources [\"{resource}\"], verbs [\"{verb}\"]"
             ))
-            .next(format!("kubectl create {role} {name} --verb={requested} --resource={full}{n}"))
-            .next(format!("kubectl create {binding} {name} --{role}={name} {subject}{n}"))
+            .next(format!(
+                "kubectl create {role} {name} --verb={quoted_verb} --resource={group_resource}{namespace_flag}"
+            ))
+            .next(format!("kubectl create {binding} {name} --{role}={name} {subject}{namespace_flag}"))
     }
 }
 
@@ -172,17 +175,17 @@ mod tests {
             ),
         ];
         for (message, (component, reason, expected)) in cases {
-            let answer = answer("Pod default/p", message).unwrap();
-            assert_eq!((answer.component, answer.reason.as_str()), (component, reason), "{message}");
-            assert!(answer.sentence.contains(expected), "{}", answer.sentence);
+            let diagnosis = diagnose("Pod default/p", message).unwrap();
+            assert_eq!((diagnosis.component, diagnosis.reason.as_str()), (component, reason), "{message}");
+            assert!(diagnosis.sentence.contains(expected), "{}", diagnosis.sentence);
         }
-        assert_eq!(answer("x", "connection refused"), None);
+        assert_eq!(diagnose("x", "connection refused"), None);
     }
 
     #[test]
     fn user_names_are_quoted_in_commands() {
         let message = r#"pods is forbidden: User "x; rm -rf y" cannot list resource "pods" in API group "" in the namespace "default""#;
-        let next = answer("pods", message).unwrap().next;
+        let next = diagnose("pods", message).unwrap().next;
         assert!(next.iter().any(|step| step.ends_with(" --user='x; rm -rf y' -n default")), "{next:?}");
     }
 }

@@ -6,7 +6,7 @@ use std::fmt;
 use jiff::Timestamp;
 use trireme_machinery::status::Status;
 
-use crate::object::{Object, named};
+use crate::object::{Object, display_name};
 
 /// The object to diagnose.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum Purpose {
 /// How a call can fail.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Outcome {
-    /// The API server refused it.
+    /// The API server rejected it.
     Refused(Box<Status>),
     /// The kubeconfig cannot be used.
     Unusable(String),
@@ -91,15 +91,15 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Refused(status) => f.write_str(&status.message),
-            Self::Unusable(why)
-            | Self::NoSuchHost(why)
-            | Self::NoConnection(why)
-            | Self::Silence(why)
-            | Self::Distrust(why)
-            | Self::Misnamed(why)
-            | Self::Outdated(why)
-            | Self::Premature(why)
-            | Self::Stranger(why) => f.write_str(why),
+            Self::Unusable(message)
+            | Self::NoSuchHost(message)
+            | Self::NoConnection(message)
+            | Self::Silence(message)
+            | Self::Distrust(message)
+            | Self::Misnamed(message)
+            | Self::Outdated(message)
+            | Self::Premature(message)
+            | Self::Stranger(message) => f.write_str(message),
         }
     }
 }
@@ -107,12 +107,12 @@ impl fmt::Display for Outcome {
 // === impl Facts ===
 
 impl Facts {
-    /// Nothing is known yet.
+    /// Facts without any objects or calls yet.
     #[must_use]
-    pub fn new(now: Timestamp, about: Subject) -> Self {
+    pub fn new(now: Timestamp, subject: Subject) -> Self {
         Self {
             now,
-            about,
+            about: subject,
             calls: Vec::new(),
             failing: Vec::new(),
             expired: None,
@@ -129,9 +129,9 @@ impl Facts {
         self.fully_listed.insert(kind.to_owned());
     }
 
-    /// Some objects of a kind; there may be others.
+    /// Adds a partial list of a kind; other objects of it may exist.
     pub fn add_some(&mut self, kind: &str, objects: impl IntoIterator<Item = Object>) {
-        let known = self.objects.entry(kind.to_owned()).or_default();
+        let stored = self.objects.entry(kind.to_owned()).or_default();
         for mut object in objects {
             // The items of a list have no kind.
             if object.kind().is_empty()
@@ -139,8 +139,8 @@ impl Facts {
             {
                 fields.insert("kind".to_owned(), kind.into());
             }
-            if !known.iter().any(|other| !other.uid().is_empty() && other.uid() == object.uid()) {
-                known.push(object);
+            if !stored.iter().any(|other| !other.uid().is_empty() && other.uid() == object.uid()) {
+                stored.push(object);
             }
         }
     }
@@ -151,9 +151,9 @@ impl Facts {
         self.find(&self.about.kind, &self.about.namespace, &self.about.name)
     }
 
-    /// The subject in words.
-    pub(crate) fn named(&self) -> String {
-        named(&self.about.kind, &self.about.namespace, &self.about.name)
+    /// The subject's kind and name, for messages.
+    pub(crate) fn subject_name(&self) -> String {
+        display_name(&self.about.kind, &self.about.namespace, &self.about.name)
     }
 
     pub(crate) fn all(&self, kind: &str) -> impl Iterator<Item = &Object> {
@@ -165,12 +165,12 @@ impl Facts {
     }
 
     /// Whether the kind was listed completely and no object matches.
-    pub(crate) fn lacks(&self, kind: &str, is: impl Fn(&Object) -> bool) -> bool {
-        self.knows(kind) && !self.all(kind).any(is)
+    pub(crate) fn lacks(&self, kind: &str, predicate: impl Fn(&Object) -> bool) -> bool {
+        self.is_fully_listed(kind) && !self.all(kind).any(predicate)
     }
 
     /// Whether all objects of the kind could be read.
-    pub(crate) fn knows(&self, kind: &str) -> bool {
+    pub(crate) fn is_fully_listed(&self, kind: &str) -> bool {
         self.fully_listed.contains(kind)
     }
 
@@ -179,9 +179,9 @@ impl Facts {
         self.all("Event").filter(move |event| event.is_about(object) && reasons.contains(&event.text("/reason")))
     }
 
-    /// The newest of them.
-    pub(crate) fn event(&self, object: &Object, reasons: &[&str]) -> Option<&Object> {
-        self.events(object, reasons).max_by_key(|event| event.event_last())
+    /// The newest of [`Self::events`].
+    pub(crate) fn latest_event(&self, object: &Object, reasons: &[&str]) -> Option<&Object> {
+        self.events(object, reasons).max_by_key(|event| event.event_last_seen())
     }
 
     /// Seconds since then, or 0 for a future time.

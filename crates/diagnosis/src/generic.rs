@@ -1,6 +1,6 @@
 //! Kinds without rules of their own, such as custom resources: the conventional conditions.
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::object::{Condition, Object};
 
 /// Conditions that are True when the object is healthy.
@@ -8,35 +8,35 @@ const POSITIVE: [&str; 7] = ["Ready", "Available", "Established", "Synced", "Acc
 /// Conditions that are True when something is wrong.
 const NEGATIVE: [&str; 3] = ["Stalled", "Degraded", "Failed"];
 
-pub(crate) fn answer(object: &Object) -> Option<Answer> {
+pub(crate) fn diagnose(object: &Object) -> Option<Diagnosis> {
     let find = |kinds: &[&str], is_bad: fn(&str) -> bool| {
         kinds.iter().filter_map(|kind| object.condition(kind)).find(|condition| is_bad(condition.status))
     };
-    let (bad, negation) = match find(&POSITIVE, |status| status != "True") {
-        Some(bad) => (bad, "not "),
+    let (condition, negation) = match find(&POSITIVE, |status| status != "True") {
+        Some(condition) => (condition, "not "),
         None => match find(&NEGATIVE, |status| status == "True") {
-            Some(bad) => (bad, ""),
-            None => return outdated(object),
+            Some(condition) => (condition, ""),
+            None => return diagnose_stale_status(object),
         },
     };
-    let reason = if bad.reason.is_empty() { "NotReady" } else { bad.reason };
-    let sentence = format!("{object} is {negation}{}: {}", bad.kind, bad.message);
-    Some(Answer::new(Component::Controllers, reason, sentence).condition(object, &bad))
+    let reason = if condition.reason.is_empty() { "NotReady" } else { condition.reason };
+    let sentence = format!("{object} is {negation}{}: {}", condition.kind, condition.message);
+    Some(Diagnosis::new(Component::Controllers, reason, sentence).condition(object, &condition))
 }
 
 /// The condition by which the object reports that it is healthy.
-pub(crate) fn good_condition(object: &Object) -> Option<Condition<'_>> {
+pub(crate) fn healthy_condition(object: &Object) -> Option<Condition<'_>> {
     POSITIVE.into_iter().filter_map(|kind| object.condition(kind)).find(|condition| condition.status == "True")
 }
 
 /// The status describes an earlier spec.
-fn outdated(object: &Object) -> Option<Answer> {
+fn diagnose_stale_status(object: &Object) -> Option<Diagnosis> {
     let generation = object.number("/metadata/generation")?;
-    let of_conditions =
+    let from_conditions =
         || object.list("/status/conditions").iter().filter_map(|c| c["observedGeneration"].as_i64()).max();
     let observed =
-        object.number("/status/observedGeneration").or_else(of_conditions).filter(|seen| *seen < generation)?;
+        object.number("/status/observedGeneration").or_else(from_conditions).filter(|seen| *seen < generation)?;
     let sentence = format!("The controller of {object} has not acted on its latest change.");
-    let answer = Answer::new(Component::Controllers, "NotObserved", sentence).since(object.written());
-    Some(answer.field(object, "observedGeneration", format!("{observed} (metadata.generation is {generation})")))
+    let diagnosis = Diagnosis::new(Component::Controllers, "NotObserved", sentence).since(object.last_written());
+    Some(diagnosis.field(object, "observedGeneration", format!("{observed} (metadata.generation is {generation})")))
 }

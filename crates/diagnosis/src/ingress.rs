@@ -2,21 +2,21 @@
 
 use serde_json::Value;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::service;
-use crate::text::flag;
+use crate::text::namespace_arg;
 
 const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
 /// The predecessor of `spec.ingressClassName`. It needs no IngressClass.
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
-pub(crate) fn answer(facts: &Facts, ingress: &Object) -> Option<Answer> {
+pub(crate) fn diagnose(facts: &Facts, ingress: &Object) -> Option<Diagnosis> {
     backends(ingress)
-        .find_map(|backend| of_backend(facts, ingress, backend))
-        .or_else(|| missing_certificate(facts, ingress))
-        .or_else(|| unclaimed(facts, ingress))
+        .find_map(|backend| diagnose_backend(facts, ingress, backend))
+        .or_else(|| diagnose_missing_certificate(facts, ingress))
+        .or_else(|| diagnose_missing_class(facts, ingress))
 }
 
 /// Whether some controller has published an address for it.
@@ -28,69 +28,70 @@ pub(crate) fn has_address(ingress: &Object) -> bool {
 fn backends(ingress: &Object) -> impl Iterator<Item = &Value> {
     let paths =
         ingress.list("/spec/rules").iter().flat_map(|rule| rule["http"]["paths"].as_array().into_iter().flatten());
-    let all = paths.map(|path| &path["backend"]).chain([ingress.at("/spec/defaultBackend")]);
-    all.map(|backend| &backend["service"]).filter(|service| service.is_object())
+    let backends = paths.map(|path| &path["backend"]).chain([ingress.at("/spec/defaultBackend")]);
+    backends.map(|backend| &backend["service"]).filter(|service| service.is_object())
 }
 
-fn of_backend(facts: &Facts, ingress: &Object, backend: &Value) -> Option<Answer> {
+fn diagnose_backend(facts: &Facts, ingress: &Object, backend: &Value) -> Option<Diagnosis> {
     let name = backend["name"].as_str()?;
     let Some(service) = facts.find("Service", ingress.namespace(), name) else {
         let sentence = format!("{ingress} routes to the Service {name}, which does not exist.");
-        let answer =
-            Answer::new(Component::Client, "ServiceNotFound", sentence).field(ingress, "backend.service.name", name);
+        let diagnosis =
+            Diagnosis::new(Component::Client, "ServiceNotFound", sentence).field(ingress, "backend.service.name", name);
         return facts
-            .knows("Service")
-            .then(|| answer.next(format!("kubectl get services{}", flag(ingress.namespace()))));
+            .is_fully_listed("Service")
+            .then(|| diagnosis.next(format!("kubectl get services{}", namespace_arg(ingress.namespace()))));
     };
-    let (wanted, key) = match &backend["port"]["name"] {
+    let (requested, key) = match &backend["port"]["name"] {
         Value::Null => (&backend["port"]["number"], "port"),
         name => (name, "name"),
     };
     let ports = service.list("/spec/ports");
-    if service.text("/spec/type") != "ExternalName" && !ports.iter().any(|port| port[key] == *wanted) {
-        let has: Vec<String> = ports.iter().map(|port| port[key].to_string()).collect();
-        let sentence = format!("{ingress} routes to port {wanted} of {service}, which has no such port.");
-        let answer = Answer::new(Component::Client, "ServicePortNotFound", sentence);
+    if service.text("/spec/type") != "ExternalName" && !ports.iter().any(|port| port[key] == *requested) {
+        let available: Vec<String> = ports.iter().map(|port| port[key].to_string()).collect();
+        let sentence = format!("{ingress} routes to port {requested} of {service}, which has no such port.");
+        let diagnosis = Diagnosis::new(Component::Client, "ServicePortNotFound", sentence);
         return Some(
-            answer
-                .field(service, &format!("spec.ports[*].{key}"), has.join(", "))
+            diagnosis
+                .field(service, &format!("spec.ports[*].{key}"), available.join(", "))
                 .next("use the Service's port, not the Pod's"),
         );
     }
-    Some(service::behind(facts, service)?.field(ingress, "backend.service.name", name))
+    Some(service::diagnose_backends(facts, service)?.field(ingress, "backend.service.name", name))
 }
 
-fn missing_certificate(facts: &Facts, ingress: &Object) -> Option<Answer> {
+fn diagnose_missing_certificate(facts: &Facts, ingress: &Object) -> Option<Diagnosis> {
     let mut names = ingress.list("/spec/tls").iter().filter_map(|tls| tls["secretName"].as_str());
     let name = names.find(|name| facts.lacks("Secret", |secret| secret.name() == *name))?;
     let sentence = format!("{ingress} takes its certificate from the Secret {name}, which does not exist.");
-    let answer =
-        Answer::new(Component::Client, "SecretNotFound", sentence).field(ingress, "spec.tls[*].secretName", name);
-    Some(answer.next("create the Secret, or check the controller that should issue it"))
+    let diagnosis =
+        Diagnosis::new(Component::Client, "SecretNotFound", sentence).field(ingress, "spec.tls[*].secretName", name);
+    Some(diagnosis.next("create the Secret, or check the controller that should issue it"))
 }
 
 /// It has no address, and no IngressClass assigns it to a controller.
-fn unclaimed(facts: &Facts, ingress: &Object) -> Option<Answer> {
-    if has_address(ingress) || !facts.knows("IngressClass") {
+fn diagnose_missing_class(facts: &Facts, ingress: &Object) -> Option<Diagnosis> {
+    if has_address(ingress) || !facts.is_fully_listed("IngressClass") {
         return None;
     }
-    let answer = match ingress.text("/spec/ingressClassName") {
+    let diagnosis = match ingress.text("/spec/ingressClassName") {
         _ if facts.all("IngressClass").next().is_none() => {
             let sentence = format!("{ingress} has no address, and the cluster has no IngressClass.");
-            Answer::new(Component::Controllers, "NoIngressController", sentence).next("install an ingress controller")
+            Diagnosis::new(Component::Controllers, "NoIngressController", sentence)
+                .next("install an ingress controller")
         }
         "" if ingress.annotation(CLASS_ANNOTATION).is_empty()
             && facts.lacks("IngressClass", |class| class.annotation(DEFAULT_CLASS) == "true") =>
         {
             let sentence = format!("{ingress} has no address: it names no class, and no IngressClass is the default.");
-            Answer::new(Component::Client, "NoIngressClass", sentence)
+            Diagnosis::new(Component::Client, "NoIngressClass", sentence)
                 .next("set spec.ingressClassName: kubectl get ingressclasses")
         }
         name if !name.is_empty() && facts.find("IngressClass", "", name).is_none() => {
             let sentence = format!("{ingress} has no address: its class {name} does not exist.");
-            Answer::new(Component::Client, "IngressClassNotFound", sentence).next("kubectl get ingressclasses")
+            Diagnosis::new(Component::Client, "IngressClassNotFound", sentence).next("kubectl get ingressclasses")
         }
         _ => return None,
     };
-    Some(answer.since(ingress.created()).field(ingress, "status.loadBalancer", "{}"))
+    Some(diagnosis.since(ingress.created()).field(ingress, "status.loadBalancer", "{}"))
 }

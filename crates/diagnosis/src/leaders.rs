@@ -10,7 +10,7 @@ const NAMESPACE: &str = "kube-system";
 /// The label that gives the role of a Trireme-specific Lease.
 const ROLE: &str = "trireme.dev/lease";
 /// Seconds that a renewal may be late before its holder counts as unavailable.
-const SLACK: i64 = 3;
+const RENEWAL_TOLERANCE_SECS: i64 = 3;
 
 /// A component that elects a leader.
 #[derive(Debug, Clone, Copy)]
@@ -43,16 +43,16 @@ impl Leader {
     /// Whether the component has a leader.
     pub(crate) fn state(self, facts: &Facts) -> LeaderState {
         // One Trireme-specific Lease holds only the number of shards.
-        let is = |lease: &&Object| {
+        let belongs = |lease: &&Object| {
             self.names().iter().any(|name| lease.name().starts_with(name)) && lease.label(ROLE) != "shards"
         };
-        let records = leases(facts).filter(is);
-        let all: Vec<LeaderState> = records.map(|record| held(facts, record)).collect();
-        if all.contains(&LeaderState::Alive) {
+        let records = leases(facts).filter(belongs);
+        let states: Vec<LeaderState> = records.map(|record| holder_state(facts, record)).collect();
+        if states.contains(&LeaderState::Alive) {
             return LeaderState::Alive;
         }
-        let last = |one: &LeaderState| if let LeaderState::Expired(at) = one { Some(*at) } else { None };
-        all.iter().filter_map(last).max().map_or(LeaderState::Unknown, LeaderState::Expired)
+        let expired_at = |state: &LeaderState| if let LeaderState::Expired(at) = state { Some(*at) } else { None };
+        states.iter().filter_map(expired_at).max().map_or(LeaderState::Unknown, LeaderState::Expired)
     }
 
     /// The end of a sentence that gives the time since which there is no leader.
@@ -65,10 +65,10 @@ impl Leader {
 }
 
 /// Whether the cluster's controllers are Trireme's alone.
-pub(crate) fn controllers_are_triremes(facts: &Facts) -> bool {
-    let [stock, own] = Leader::Controllers.names();
+pub(crate) fn has_only_trireme_controllers(facts: &Facts) -> bool {
+    let [upstream, trireme] = Leader::Controllers.names();
     let has = |name: &str| leases(facts).any(|lease| lease.name().starts_with(name));
-    has(own) && !has(stock)
+    has(trireme) && !has(upstream)
 }
 
 fn leases(facts: &Facts) -> impl Iterator<Item = &Object> {
@@ -76,14 +76,14 @@ fn leases(facts: &Facts) -> impl Iterator<Item = &Object> {
 }
 
 /// Whether the holder of a leader Lease is alive. Trireme's workers renew a Lease of their own instead.
-fn held(facts: &Facts, record: &Object) -> LeaderState {
+fn holder_state(facts: &Facts, record: &Object) -> LeaderState {
     let holder = record.text("/spec/holderIdentity");
     if holder.is_empty() {
         return LeaderState::Expired(record.time("/spec/renewTime"));
     }
     let is_worker = |lease: &&Object| lease.label(ROLE) == "worker" && lease.text("/spec/holderIdentity") == holder;
     let worker = leases(facts).find(is_worker);
-    if is_fresh(facts, worker.unwrap_or(record)) {
+    if is_live(facts, worker.unwrap_or(record)) {
         return LeaderState::Alive;
     }
     // A worker that shut down cleanly has deleted its Lease, but the leader record still has its start time.
@@ -92,9 +92,9 @@ fn held(facts: &Facts, record: &Object) -> LeaderState {
 }
 
 /// Whether the Lease was renewed within its duration.
-fn is_fresh(facts: &Facts, lease: &Object) -> bool {
+fn is_live(facts: &Facts, lease: &Object) -> bool {
     let duration = lease.number("/spec/leaseDurationSeconds").unwrap_or(15);
-    lease.time("/spec/renewTime").is_some_and(|at| facts.age(at) <= duration + SLACK)
+    lease.time("/spec/renewTime").is_some_and(|at| facts.age(at) <= duration + RENEWAL_TOLERANCE_SECS)
 }
 
 /// The Leases of components that report which revision they have applied.
@@ -119,12 +119,12 @@ const REPORT_TIMEOUT: i64 = 20;
 /// Whether a follower has applied the current revisions of these objects.
 pub(crate) fn lag(facts: &Facts, lease: &Object, objects: &[&Object]) -> Option<Lag> {
     let renewed = lease.time("/spec/renewTime");
-    if !is_fresh(facts, lease) {
+    if !is_live(facts, lease) {
         return Some(Lag::Expired(renewed));
     }
     let synced: i64 = lease.annotation("trireme.dev/synced-revision").parse().ok()?;
     let missing = objects.iter().filter(|object| object.revision().is_some_and(|revision| revision > synced));
-    let changed = missing.filter_map(|object| object.written()).min()?;
+    let changed = missing.filter_map(|object| object.last_written()).min()?;
     let is_late = renewed?.duration_since(changed).as_secs() > IN_PROGRESS_SLACK || facts.age(changed) > REPORT_TIMEOUT;
     is_late.then_some(Lag::Behind(changed))
 }

@@ -1,6 +1,6 @@
-//! A namespace that is being deleted: what is left in it.
+//! Diagnoses a terminating namespace from the content that remains in it.
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::Leader;
 use crate::object::Object;
@@ -15,32 +15,33 @@ const CONDITIONS: [&str; 5] = [
     "NamespaceContentRemaining",
 ];
 
-pub(crate) fn answer(facts: &Facts, namespace: &Object) -> Answer {
+pub(crate) fn diagnose(facts: &Facts, namespace: &Object) -> Diagnosis {
     let deleted = namespace.deleted();
     let mut active = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
     if deletion::controllers_unavailable(facts) || namespace.list("/status/conditions").is_empty() {
         let outage_note = Leader::Controllers.outage_note(facts);
         let sentence = format!("{namespace} is being deleted, and the controllers have not emptied it{outage_note}.");
-        return Answer::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
+        return Diagnosis::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
     }
     let Some(condition) = active.next() else {
         let sentence = format!("{namespace} is terminating: its objects are being deleted.");
-        return Answer::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
+        return Diagnosis::new(Component::Controllers, "NamespaceTerminating", sentence).since(deleted);
     };
     let component = match condition.kind {
         "NamespaceDeletionDiscoveryFailure" | "NamespaceDeletionGroupVersionParsingFailure" => Component::Apiserver,
         // `… has finalizers remaining: example.com/hold in 1 resource instances`
         "NamespaceFinalizersRemaining" => {
-            deletion::owner(text::between(condition.message, "remaining: ", " in ").unwrap_or_default())
+            deletion::owner_component(text::between(condition.message, "remaining: ", " in ").unwrap_or_default())
         }
         _ => Component::Controllers,
     };
     let sentence = format!("{namespace} is stuck terminating: {}", condition.message);
-    let answer = Answer::new(component, condition.reason, sentence).since(deleted).condition(namespace, &condition);
+    let diagnosis =
+        Diagnosis::new(component, condition.reason, sentence).since(deleted).condition(namespace, &condition);
     let rest = CONDITIONS.iter().filter_map(|kind| namespace.condition(kind)).filter(|c| c.status == "True");
-    let answer = rest.fold(answer, |answer, condition| answer.condition(namespace, &condition));
-    answer.next(format!(
+    let diagnosis = rest.fold(diagnosis, |diagnosis, condition| diagnosis.condition(namespace, &condition));
+    diagnosis.next(format!(
         "inspect the remaining objects: kubectl get KIND{} -o yaml, and its metadata.finalizers",
-        text::flag(namespace.name())
+        text::namespace_arg(namespace.name())
     ))
 }

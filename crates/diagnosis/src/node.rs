@@ -5,19 +5,19 @@ use serde_json::Value;
 use trireme_machinery::placement::{Taint, Toleration};
 use trireme_machinery::time;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{self, Lag};
 use crate::object::{Condition, Object};
 
 /// The namespace of node Leases.
-const LEASES: &str = "kube-node-lease";
+const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// The taint of a node without a heartbeat. Pods that do not tolerate it are evicted.
 const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
 /// The default toleration time that admission gives a Pod.
 const DEFAULT_TOLERATION: SignedDuration = SignedDuration::from_secs(300);
 /// Kubelet messages about a failing runtime. The message about an unready network mentions the runtime too.
-const RUNTIME: [&str; 5] = [
+const RUNTIME_MESSAGES: [&str; 5] = [
     "runtime is down",
     "container runtime not ready",
     "RuntimeReady=false",
@@ -25,25 +25,25 @@ const RUNTIME: [&str; 5] = [
     "container runtime status check",
 ];
 /// Kubelet messages from before its first check of the runtime.
-const STARTING: [&str; 2] =
+const STARTUP_MESSAGES: [&str; 2] =
     ["PLEG is not healthy: pleg has yet to be successful", "container runtime status check may not have completed yet"];
 /// Kubelet messages about the network.
-const NETWORK: [&str; 3] = ["network not ready", "NetworkReady=false", "cni"];
+const NETWORK_MESSAGES: [&str; 3] = ["network not ready", "NetworkReady=false", "cni"];
 
 /// Diagnoses a node that is the subject.
-pub(crate) fn answer(facts: &Facts, node: &Object) -> Option<Answer> {
-    fault(facts, node).map(|answer| with_eviction(node, answer)).or_else(|| agents(facts, node))
+pub(crate) fn diagnose(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+    fault(facts, node).map(|diagnosis| with_eviction(node, diagnosis)).or_else(|| diagnose_proxy(facts, node))
 }
 
 /// What keeps the node's Pods from running or from being reported.
-pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Answer> {
-    heartbeat_lost(facts, node).or_else(|| not_ready(node)).or_else(|| pressure(node))
+pub(crate) fn fault(facts: &Facts, node: &Object) -> Option<Diagnosis> {
+    heartbeat_lost(facts, node).or_else(|| diagnose_not_ready(node)).or_else(|| diagnose_pressure(node))
 }
 
 /// The node has no heartbeat.
-pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Answer> {
+pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     let ready = node.condition("Ready");
-    let lease = facts.find("Lease", LEASES, node.name());
+    let lease = facts.find("Lease", LEASE_NAMESPACE, node.name());
     let renewed = lease.and_then(|lease| lease.time("/spec/renewTime"));
     // Kubelets renew four times per duration, so by then two renewals and their retries have failed.
     let duration = lease.and_then(|lease| lease.number("/spec/leaseDurationSeconds")).unwrap_or(40);
@@ -54,18 +54,19 @@ pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Answer> {
     }
     let since = renewed.or_else(|| ready.and_then(|ready| ready.since));
     let sentence = format!("The kubelet of {node} has not renewed its lease{}.", crate::text::since(since));
-    let mut answer = Answer::new(Component::Node, "NodeStatusUnknown", sentence).since(since);
+    let mut diagnosis = Diagnosis::new(Component::Node, "NodeStatusUnknown", sentence).since(since);
     if let (Some(lease), Some(at)) = (lease, renewed) {
-        answer = answer.field(lease, "spec.renewTime", time::format(at));
+        diagnosis = diagnosis.field(lease, "spec.renewTime", time::format(at));
     }
     if let Some(ready) = ready.filter(|ready| ready.status != "True") {
-        answer = answer.condition(node, &ready);
+        diagnosis = diagnosis.condition(node, &ready);
     }
-    if let Some(tainted) = tainted(node, UNREACHABLE) {
-        answer = answer.field(node, "spec.taints", format!("{UNREACHABLE}:NoExecute since {}", time::format(tainted)));
+    if let Some(tainted_at) = taint_time(node, UNREACHABLE) {
+        diagnosis =
+            diagnosis.field(node, "spec.taints", format!("{UNREACHABLE}:NoExecute since {}", time::format(tainted_at)));
     }
     Some(
-        answer.next(format!(
+        diagnosis.next(format!(
             "check that {} is up and that its kubelet is running and can reach the API server",
             node.name()
         )),
@@ -73,66 +74,68 @@ pub(crate) fn heartbeat_lost(facts: &Facts, node: &Object) -> Option<Answer> {
 }
 
 /// When it got a taint that evicts Pods.
-fn tainted(node: &Object, key: &str) -> Option<Timestamp> {
+fn taint_time(node: &Object, key: &str) -> Option<Timestamp> {
     let taint = node.list("/spec/taints").iter().find(|taint| taint["key"] == key && taint["effect"] == "NoExecute")?;
     time::parse(taint["timeAdded"].as_str()?).ok()
 }
 
 /// The Pods of an unreachable node are evicted, most of them after the default toleration time.
-fn with_eviction(node: &Object, answer: Answer) -> Answer {
-    match tainted(node, UNREACHABLE).and_then(|at| at.checked_add(DEFAULT_TOLERATION).ok()) {
+fn with_eviction(node: &Object, diagnosis: Diagnosis) -> Diagnosis {
+    match taint_time(node, UNREACHABLE).and_then(|at| at.checked_add(DEFAULT_TOLERATION).ok()) {
         Some(due) => {
             let sentence =
-                format!("{} Pods with the usual toleration are evicted at {}.", answer.sentence, time::format(due));
-            Answer { sentence, ..answer }
+                format!("{} Pods with the usual toleration are evicted at {}.", diagnosis.sentence, time::format(due));
+            Diagnosis { sentence, ..diagnosis }
         }
-        None => answer,
+        None => diagnosis,
     }
 }
 
 /// When a Pod is evicted from an unreachable node, or `None` if it stays or that is not decided yet.
-pub(crate) fn eviction(node: &Object, pod: &Object) -> Option<Timestamp> {
-    let tainted = tainted(node, UNREACHABLE)?;
+pub(crate) fn eviction_time(node: &Object, pod: &Object) -> Option<Timestamp> {
+    let tainted_at = taint_time(node, UNREACHABLE)?;
     let taint = Taint { key: UNREACHABLE, value: "", effect: "NoExecute" };
-    let covering: Vec<&Value> =
-        pod.list("/spec/tolerations").iter().filter(|one| toleration(one).tolerates(taint)).collect();
-    match covering.iter().map(|one| one["tolerationSeconds"].as_i64()).min_by_key(|s| s.unwrap_or(i64::MAX)) {
-        None => Some(tainted),
+    let matching: Vec<&Value> =
+        pod.list("/spec/tolerations").iter().filter(|item| parse_toleration(item).tolerates(taint)).collect();
+    match matching.iter().map(|item| item["tolerationSeconds"].as_i64()).min_by_key(|s| s.unwrap_or(i64::MAX)) {
+        None => Some(tainted_at),
         Some(None) => None,
-        Some(Some(seconds)) => tainted.checked_add(SignedDuration::from_secs(seconds.max(0))).ok(),
+        Some(Some(seconds)) => tainted_at.checked_add(SignedDuration::from_secs(seconds.max(0))).ok(),
     }
 }
 
 /// Parses a Pod's toleration.
-pub(crate) fn toleration(value: &Value) -> Toleration<'_> {
+pub(crate) fn parse_toleration(value: &Value) -> Toleration<'_> {
     let text = |field: &str| value[field].as_str().unwrap_or_default();
     Toleration { key: text("key"), operator: text("operator"), value: text("value"), effect: text("effect") }
 }
 
 /// The kubelet reports that it cannot run Pods.
-fn not_ready(node: &Object) -> Option<Answer> {
+fn diagnose_not_ready(node: &Object) -> Option<Diagnosis> {
     let Some(ready) = node.condition("Ready") else {
         let sentence = format!("No kubelet has reported for {node} yet.");
-        let answer = Answer::new(Component::Node, "NodeStatusNeverUpdated", sentence).since(node.created());
-        return Some(answer.next("check that a kubelet with this node name is running"));
+        let diagnosis = Diagnosis::new(Component::Node, "NodeStatusNeverUpdated", sentence).since(node.created());
+        return Some(diagnosis.next("check that a kubelet with this node name is running"));
     };
     if ready.status == "True" {
         return network_unavailable(node);
     }
-    let (component, reason, what) = blame(&ready);
-    let sentence = format!("{node} is not Ready, because {what}: {}", ready.message);
-    Some(Answer::new(component, reason, sentence).condition(node, &ready))
+    let (component, reason, cause) = classify(&ready);
+    let sentence = format!("{node} is not Ready, because {cause}: {}", ready.message);
+    Some(Diagnosis::new(component, reason, sentence).condition(node, &ready))
 }
 
-fn blame<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
-    let is_starting = ready.message.contains(STARTING[0]);
-    // Its other complaints still count.
-    let rest =
-        STARTING.iter().filter(|_| is_starting).fold(ready.message.to_owned(), |rest, one| rest.replace(one, ""));
-    let mentions = |words: &[&str]| words.iter().any(|word| rest.contains(word));
-    if mentions(&RUNTIME) {
+fn classify<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
+    let is_starting = ready.message.contains(STARTUP_MESSAGES[0]);
+    // Any other problems in the message still count.
+    let rest = STARTUP_MESSAGES
+        .iter()
+        .filter(|_| is_starting)
+        .fold(ready.message.to_owned(), |rest, message| rest.replace(message, ""));
+    let mentions = |patterns: &[&str]| patterns.iter().any(|pattern| rest.contains(pattern));
+    if mentions(&RUNTIME_MESSAGES) {
         (Component::Runtime, "ContainerRuntimeNotReady", "its container runtime does not work")
-    } else if mentions(&NETWORK) {
+    } else if mentions(&NETWORK_MESSAGES) {
         (Component::Network, "NetworkPluginNotReady", "its pod network is not ready")
     } else if is_starting {
         (Component::Kubelet, ready.reason, "its kubelet has only just started, or keeps restarting")
@@ -141,27 +144,28 @@ fn blame<'a>(ready: &Condition<'a>) -> (Component, &'a str, &'static str) {
     }
 }
 
-fn network_unavailable(node: &Object) -> Option<Answer> {
+fn network_unavailable(node: &Object) -> Option<Diagnosis> {
     let condition = node.condition("NetworkUnavailable").filter(|c| c.status == "True")?;
     let sentence = format!("The pod network of {node} is not ready: {}", condition.message);
-    Some(Answer::new(Component::Network, "NetworkUnavailable", sentence).condition(node, &condition))
+    Some(Diagnosis::new(Component::Network, "NetworkUnavailable", sentence).condition(node, &condition))
 }
 
-fn pressure(node: &Object) -> Option<Answer> {
-    let under = ["MemoryPressure", "DiskPressure", "PIDPressure"].into_iter().filter_map(|kind| node.condition(kind));
-    let condition = under.into_iter().find(|condition| condition.status == "True")?;
+fn diagnose_pressure(node: &Object) -> Option<Diagnosis> {
+    let conditions =
+        ["MemoryPressure", "DiskPressure", "PIDPressure"].into_iter().filter_map(|kind| node.condition(kind));
+    let condition = conditions.into_iter().find(|condition| condition.status == "True")?;
     let sentence = format!("{node} is under resource pressure: {}", condition.message);
-    let answer = Answer::new(Component::Node, condition.kind, sentence).condition(node, &condition);
-    Some(answer.next("free memory, disk or processes there; new Pods are not scheduled to it until then"))
+    let diagnosis = Diagnosis::new(Component::Node, condition.kind, sentence).condition(node, &condition);
+    Some(diagnosis.next("free memory, disk or processes there; new Pods are not scheduled to it until then"))
 }
 
 /// The node's proxy has stopped renewing its Lease.
-fn agents(facts: &Facts, node: &Object) -> Option<Answer> {
+fn diagnose_proxy(facts: &Facts, node: &Object) -> Option<Diagnosis> {
     let lease =
         leaders::followers(facts, "proxy").find(|lease| lease.name().ends_with(&format!("-{}", node.name())))?;
     let Some(Lag::Expired(since)) = leaders::lag(facts, lease, &[]) else { return None };
     let sentence =
         format!("The service proxy of {node} has not renewed its lease: Services keep the endpoints they had there.");
-    let answer = Answer::new(Component::Proxy, "ProxySilent", sentence).since(since);
-    Some(answer.field(lease, "spec.renewTime", since.map(time::format).unwrap_or_default()))
+    let diagnosis = Diagnosis::new(Component::Proxy, "ProxySilent", sentence).since(since);
+    Some(diagnosis.field(lease, "spec.renewTime", since.map(time::format).unwrap_or_default()))
 }

@@ -101,18 +101,18 @@ impl Object {
         })
     }
 
-    /// Whether its controller has this uid.
-    pub(crate) fn is_of(&self, owner: &Object) -> bool {
+    /// Whether `owner` is its controller.
+    pub(crate) fn is_controlled_by(&self, owner: &Object) -> bool {
         !owner.uid().is_empty() && meta::controller(&self.0).is_some_and(|controller| controller.uid == owner.uid())
     }
 
     /// The time of the last write, according to its managed fields.
-    pub(crate) fn written(&self) -> Option<Timestamp> {
+    pub(crate) fn last_written(&self) -> Option<Timestamp> {
         let managers = self.list("/metadata/managedFields").iter();
         managers.filter_map(|m| time::parse(m["time"].as_str()?).ok()).max().or_else(|| self.created())
     }
 
-    // --- of an Event, in either of its two forms
+    // --- Events, in either API version
 
     /// Its message.
     pub(crate) fn note(&self) -> &str {
@@ -122,35 +122,36 @@ impl Object {
         }
     }
 
-    fn about(&self, field: &str) -> &str {
-        let about = if self.at("/regarding").is_object() { self.at("/regarding") } else { self.at("/involvedObject") };
-        about[field].as_str().unwrap_or_default()
+    fn involved_field(&self, field: &str) -> &str {
+        let involved =
+            if self.at("/regarding").is_object() { self.at("/regarding") } else { self.at("/involvedObject") };
+        involved[field].as_str().unwrap_or_default()
     }
 
-    /// The object that it is about, in words.
+    /// The display name of the object that it is about.
     pub(crate) fn regarding(&self) -> String {
-        named(self.about("kind"), self.about("namespace"), self.about("name"))
+        display_name(self.involved_field("kind"), self.involved_field("namespace"), self.involved_field("name"))
     }
 
     pub(crate) fn is_about(&self, object: &Object) -> bool {
-        match self.about("uid") {
-            "" => self.about("kind") == object.kind() && self.about("name") == object.name(),
+        match self.involved_field("uid") {
+            "" => self.involved_field("kind") == object.kind() && self.involved_field("name") == object.name(),
             uid => uid == object.uid(),
         }
     }
 
     /// The container that it is about, if any.
     pub(crate) fn event_container(&self) -> Option<&str> {
-        between(self.about("fieldPath"), "{", "}")
+        between(self.involved_field("fieldPath"), "{", "}")
     }
 
     /// When it was first recorded.
-    pub(crate) fn event_first(&self) -> Option<Timestamp> {
+    pub(crate) fn event_first_seen(&self) -> Option<Timestamp> {
         ["/deprecatedFirstTimestamp", "/firstTimestamp", "/eventTime"].iter().find_map(|path| self.time(path))
     }
 
     /// When it was last recorded.
-    pub(crate) fn event_last(&self) -> Option<Timestamp> {
+    pub(crate) fn event_last_seen(&self) -> Option<Timestamp> {
         let paths = ["/series/lastObservedTime", "/deprecatedLastTimestamp", "/lastTimestamp", "/eventTime"];
         paths.iter().filter_map(|path| self.time(path)).max().or_else(|| self.created())
     }
@@ -159,11 +160,11 @@ impl Object {
 impl fmt::Display for Object {
     /// `Pod default/web-1`, `Node node-1`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&named(self.kind(), self.namespace(), self.name()))
+        f.write_str(&display_name(self.kind(), self.namespace(), self.name()))
     }
 }
 
-/// Kind, namespace and name in words.
-pub(crate) fn named(kind: &str, namespace: &str, name: &str) -> String {
+/// Formats a kind, namespace and name as `Kind namespace/name`.
+pub(crate) fn display_name(kind: &str, namespace: &str, name: &str) -> String {
     if namespace.is_empty() { format!("{kind} {name}") } else { format!("{kind} {namespace}/{name}") }
 }

@@ -1,6 +1,6 @@
 //! Detects a store without a quorum, which may serve stale reads and accepts no writes.
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 
 /// The API server's checks of the store.
@@ -19,28 +19,36 @@ const STORE_ERRORS: [&str; 7] = [
 
 /// Whether a failing check is about the store. Others may fail while reads still work.
 #[must_use]
-pub fn is_of_store(check: &str) -> bool {
+pub fn is_store_check(check: &str) -> bool {
     CHECKS.contains(&check)
 }
 
 /// The API server reports that its store is unavailable.
-pub(crate) fn answer(facts: &Facts) -> Option<Answer> {
-    let check = facts.failing.iter().find(|check| is_of_store(check))?;
+pub(crate) fn diagnose(facts: &Facts) -> Option<Diagnosis> {
+    let check = facts.failing.iter().find(|check| is_store_check(check))?;
     Some(unavailable().check(check))
 }
 
 /// An error that came from the store.
-pub(crate) fn from_message(message: &str) -> Option<Answer> {
+pub(crate) fn from_message(message: &str) -> Option<Diagnosis> {
     if message.contains("database space exceeded") {
         let sentence = "The store is full: it rejects writes until space is freed and it is compacted.";
-        return Some(Answer::new(Component::Store, "NoSpace", sentence));
+        return Some(Diagnosis::new(Component::Store, "NoSpace", sentence));
     }
-    STORE_ERRORS.iter().any(|word| message.contains(word)).then(unavailable)
+    STORE_ERRORS.iter().any(|pattern| message.contains(pattern)).then(unavailable)
 }
 
-fn unavailable() -> Answer {
+fn unavailable() -> Diagnosis {
     let sentence = "The store has no quorum: writes fail and reads may be stale. Running Pods are not affected.";
-    Answer::new(Component::Store, "NoQuorum", sentence)
+    Diagnosis::new(Component::Store, "NoQuorum", sentence)
         .next("restart store members until a majority is running")
         .next("check the logs and `/readyz` of each member")
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `is_store_check`")]
+pub fn is_of_store(check: &str) -> bool {
+    is_store_check(check)
 }

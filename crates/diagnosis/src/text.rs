@@ -4,8 +4,8 @@ use jiff::Timestamp;
 use trireme_machinery::time;
 
 /// `1 Pod`, `2 Pods`.
-pub(crate) fn count(n: usize, thing: &str) -> String {
-    if n == 1 { format!("1 {thing}") } else { format!("{n} {thing}s") }
+pub(crate) fn count(n: usize, noun: &str) -> String {
+    if n == 1 { format!("1 {noun}") } else { format!("{n} {noun}s") }
 }
 
 /// ` since 2026-01-01T00:00:00Z`, or nothing.
@@ -21,16 +21,16 @@ pub(crate) fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'
 
 /// Quotes a value as one shell word, for suggested commands.
 pub(crate) fn quoted(value: &str) -> String {
-    let plain = |c: char| c.is_ascii_alphanumeric() || "_.:/@=-".contains(c);
-    if !value.is_empty() && value.chars().all(plain) {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || "_.:/@=-".contains(c);
+    if !value.is_empty() && value.chars().all(is_safe) {
         value.to_owned()
     } else {
         format!("'{}'", value.replace('\'', r"'\''"))
     }
 }
 
-/// `-n NAMESPACE` for commands that are suggested.
-pub(crate) fn flag(namespace: &str) -> String {
+/// ` -n NAMESPACE` for suggested commands, or nothing for an empty namespace.
+pub(crate) fn namespace_arg(namespace: &str) -> String {
     if namespace.is_empty() { String::new() } else { format!(" -n {}", quoted(namespace)) }
 }
 
@@ -40,14 +40,14 @@ mod tests {
 
     #[test]
     fn quotes_values_for_the_shell() {
-        for (value, word) in [
+        for (value, expected) in [
             ("system:node/a-b_c.1", "system:node/a-b_c.1"),
             ("x; rm -rf y", "'x; rm -rf y'"),
             ("it's $HOME", r"'it'\''s $HOME'"),
             ("", "''"),
         ] {
-            assert_eq!(quoted(value), word);
+            assert_eq!(quoted(value), expected);
         }
-        assert_eq!(flag("a b"), " -n 'a b'");
+        assert_eq!(namespace_arg("a b"), " -n 'a b'");
     }
 }

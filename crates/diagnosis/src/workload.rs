@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
@@ -19,7 +19,7 @@ pub(crate) fn is_workload(kind: &str) -> bool {
 }
 
 /// Diagnoses a workload.
-pub(crate) fn answer(facts: &Facts, workload: &Object) -> Option<Answer> {
+pub(crate) fn diagnose(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     if workload.condition("Complete").is_some_and(|condition| condition.status == "True") {
         return None;
     }
@@ -28,42 +28,42 @@ pub(crate) fn answer(facts: &Facts, workload: &Object) -> Option<Answer> {
         .or_else(|| unobserved(facts, workload))
         .or_else(|| failed_job(facts, workload))
         .or_else(|| blocked_dependent(facts, workload))
-        .or_else(|| halted(workload))
+        .or_else(|| paused_or_suspended(workload))
         .or_else(|| awaits_termination(facts, workload))
         .or_else(|| awaits_deletion(workload))
         .or_else(|| incomplete(facts, workload))
-        .or_else(|| uncounted(facts, workload));
-    found.map(|answer| with_state(workload, answer))
+        .or_else(|| unready_in_status(facts, workload));
+    found.map(|diagnosis| with_state(workload, diagnosis))
 }
 
 /// Adds the workload's state to the diagnosis of one of its parts.
-fn with_state(workload: &Object, answer: Answer) -> Answer {
-    let answer = answer.field(workload, "status", count(workload));
+fn with_state(workload: &Object, diagnosis: Diagnosis) -> Diagnosis {
+    let diagnosis = diagnosis.field(workload, "status", describe_progress(workload));
     match workload.condition("Progressing").filter(|condition| condition.status == "False") {
-        Some(condition) => answer.condition(workload, &condition),
-        None => answer,
+        Some(condition) => diagnosis.condition(workload, &condition),
+        None => diagnosis,
     }
 }
 
 /// `1 of 2 Pods are ready`.
-pub(crate) fn count(workload: &Object) -> String {
+pub(crate) fn describe_progress(workload: &Object) -> String {
     let number = |path: &str| workload.number(path).unwrap_or_default();
     match workload.kind() {
         "DaemonSet" => {
-            let (ready, wanted) = (number("/status/numberReady"), number("/status/desiredNumberScheduled"));
-            format!("{ready} of {wanted} Pods are ready")
+            let (ready, desired) = (number("/status/numberReady"), number("/status/desiredNumberScheduled"));
+            format!("{ready} of {desired} Pods are ready")
         }
         "Job" => {
-            let (done, wanted) = (number("/status/succeeded"), workload.number("/spec/completions").unwrap_or(1));
-            format!("{done} of {wanted} Pods have succeeded")
+            let (done, desired) = (number("/status/succeeded"), workload.number("/spec/completions").unwrap_or(1));
+            format!("{done} of {desired} Pods have succeeded")
         }
         "CronJob" => format!("it runs at {}", workload.text("/spec/schedule")),
-        _ => format!("{} of {} Pods are ready", number("/status/readyReplicas"), wanted(workload)),
+        _ => format!("{} of {} Pods are ready", number("/status/readyReplicas"), desired_pods(workload)),
     }
 }
 
 /// The desired number of Pods.
-fn wanted(workload: &Object) -> i64 {
+fn desired_pods(workload: &Object) -> i64 {
     match workload.kind() {
         "DaemonSet" => workload.number("/status/desiredNumberScheduled").unwrap_or_default(),
         "Job" => workload.number("/spec/parallelism").unwrap_or(1),
@@ -73,37 +73,37 @@ fn wanted(workload: &Object) -> i64 {
 }
 
 /// Its controller's request to create an object was rejected.
-fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Answer> {
-    let what = format!("a Pod of {workload}");
+fn creation_rejected(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+    let subject = format!("a Pod of {workload}");
     if let Some(failure) = workload.condition("ReplicaFailure").filter(|condition| condition.status == "True") {
-        let answer = denial::answer(&what, failure.message)?;
-        return Some(answer.condition(workload, &failure));
+        let diagnosis = denial::diagnose(&subject, failure.message)?;
+        return Some(diagnosis.condition(workload, &failure));
     }
     // Without such a condition, the event counts while Pods are missing.
     let has_condition = matches!(workload.kind(), "Deployment" | "ReplicaSet" | "ReplicationController");
-    let is_short = is_below(pods(facts, workload).len(), wanted(workload).max(1));
+    let is_short = is_below(owned_pods(facts, workload).len(), desired_pods(workload).max(1));
     if has_condition || is_finished(workload) || !is_short {
         return None;
     }
-    let event = facts.event(workload, &["FailedCreate"])?;
-    denial::answer(&what, event.note()).map(|answer| answer.event(event))
+    let event = facts.latest_event(workload, &["FailedCreate"])?;
+    denial::diagnose(&subject, event.note()).map(|diagnosis| diagnosis.event(event))
 }
 
 /// A Job that the Job controller leaves to another, which has not started it.
-fn managed_elsewhere(job: &Object) -> Option<Answer> {
+fn managed_elsewhere(job: &Object) -> Option<Diagnosis> {
     let manager = job.at("/spec/managedBy").as_str().filter(|manager| *manager != "kubernetes.io/job-controller")?;
     let sentence = format!("{job} is managed by {manager}, which has not started it.");
-    let answer =
-        Answer::new(Component::Controllers, "ManagedExternally", sentence).field(job, "spec.managedBy", manager);
+    let diagnosis =
+        Diagnosis::new(Component::Controllers, "ManagedExternally", sentence).field(job, "spec.managedBy", manager);
     (job.at("/status/startTime").is_null() && !is_suspended(job))
-        .then(|| answer.next(format!("check that {manager} is running")))
+        .then(|| diagnosis.next(format!("check that {manager} is running")))
 }
 
 /// Its controller has not observed its current generation.
-fn unobserved(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn unobserved(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let generation = workload.number("/metadata/generation").unwrap_or_default();
     let (is_behind, path) = match workload.kind() {
-        "CronJob" => return cronjob::answer(facts, workload),
+        "CronJob" => return cronjob::diagnose(facts, workload),
         "Job" => (workload.at("/status/startTime").is_null() && !is_suspended(workload), "status.startTime"),
         _ => (
             workload.number("/status/observedGeneration").unwrap_or_default() < generation,
@@ -112,18 +112,18 @@ fn unobserved(facts: &Facts, workload: &Object) -> Option<Answer> {
     };
     let seen = workload.at(&format!("/{}", path.replace('.', "/")));
     let behind = format!("{seen} (metadata.generation is {generation})");
-    is_behind.then(|| controllers(facts, workload, "has not acted on it yet").field(workload, path, behind))
+    is_behind.then(|| diagnose_controller(facts, workload, "has not acted on it yet").field(workload, path, behind))
 }
 
-/// It waits for its controller.
-pub(crate) fn controllers(facts: &Facts, workload: &Object, what: &str) -> Answer {
+/// The diagnosis of a workload that is waiting for its controller.
+pub(crate) fn diagnose_controller(facts: &Facts, workload: &Object, symptom: &str) -> Diagnosis {
     let kind = workload.kind();
     let state = Leader::Controllers.state(facts);
     let outage_note = Leader::Controllers.outage_note(facts);
     let reason = if matches!(state, LeaderState::Expired(_)) { "ControllersNotRunning" } else { "NotObserved" };
-    let sentence = format!("The controller of {workload} {what}{outage_note}.");
-    let answer = Answer::new(Component::Controllers, reason, sentence).since(workload.written());
-    answer.next(format!("check that the {kind} controller is running"))
+    let sentence = format!("The controller of {workload} {symptom}{outage_note}.");
+    let diagnosis = Diagnosis::new(Component::Controllers, reason, sentence).since(workload.last_written());
+    diagnosis.next(format!("check that the {kind} controller is running"))
 }
 
 pub(crate) fn is_finished(workload: &Object) -> bool {
@@ -131,62 +131,63 @@ pub(crate) fn is_finished(workload: &Object) -> bool {
 }
 
 /// A Job that failed.
-fn failed_job(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn failed_job(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let failed = workload.condition("Failed").filter(|c| c.status == "True" && workload.kind() == "Job")?;
-    let pods = pods(facts, workload);
+    let pods = owned_pods(facts, workload);
     let culprit =
-        pods.iter().filter(|pod| pod.text("/status/phase") == "Failed").find_map(|pod| pod::answer(facts, pod));
-    let answer = culprit.unwrap_or_else(|| {
-        Answer::new(Component::Workload, failed.reason, format!("{workload} failed: {}", failed.message))
+        pods.iter().filter(|pod| pod.text("/status/phase") == "Failed").find_map(|pod| pod::diagnose(facts, pod));
+    let diagnosis = culprit.unwrap_or_else(|| {
+        Diagnosis::new(Component::Workload, failed.reason, format!("{workload} failed: {}", failed.message))
     });
-    Some(answer.condition(workload, &failed))
+    Some(diagnosis.condition(workload, &failed))
 }
 
 /// An object that it owns is blocked: another workload, or a Pod.
-fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Answer> {
-    let next = match workload.kind() {
+fn blocked_dependent(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+    let owned_kind = match workload.kind() {
         "Deployment" => "ReplicaSet",
         "CronJob" => "Job",
-        _ => return of_own_pods(facts, workload),
+        _ => return diagnose_owned_pods(facts, workload),
     };
-    let mut owned: Vec<&Object> = facts.all(next).filter(|one| one.is_of(workload)).collect();
-    // The newest first: that is the one that a roll-out waits for.
+    let mut owned: Vec<&Object> = facts.all(owned_kind).filter(|child| child.is_controlled_by(workload)).collect();
+    // The newest first: that is the one that a rollout waits for.
     let revision =
-        |one: &&Object| one.annotation("deployment.kubernetes.io/revision").parse::<i64>().unwrap_or_default();
-    owned.sort_by_key(|one| std::cmp::Reverse((revision(one), one.created())));
+        |child: &&Object| child.annotation("deployment.kubernetes.io/revision").parse::<i64>().unwrap_or_default();
+    owned.sort_by_key(|child| std::cmp::Reverse((revision(child), child.created())));
     owned.truncate(if workload.kind() == "CronJob" { 1 } else { owned.len() });
-    owned.into_iter().filter(|one| wanted(one) > 0).find_map(|one| answer(facts, one))
+    owned.into_iter().filter(|child| desired_pods(child) > 0).find_map(|child| diagnose(facts, child))
 }
 
 /// Diagnoses its active Pods, or its failed Pods if too few are active.
-fn of_own_pods(facts: &Facts, workload: &Object) -> Option<Answer> {
-    let (finished, active): (Vec<&Object>, Vec<&Object>) =
-        pods(facts, workload).into_iter().partition(|pod| matches!(pod.text("/status/phase"), "Succeeded" | "Failed"));
-    let is_short = workload.kind() == "Job" || is_below(active.len(), wanted(workload));
-    of_pods(facts, &active).or_else(|| if is_short { of_pods(facts, &finished) } else { None })
+fn diagnose_owned_pods(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
+    let (finished, active): (Vec<&Object>, Vec<&Object>) = owned_pods(facts, workload)
+        .into_iter()
+        .partition(|pod| matches!(pod.text("/status/phase"), "Succeeded" | "Failed"));
+    let is_short = workload.kind() == "Job" || is_below(active.len(), desired_pods(workload));
+    diagnose_pods(facts, &active).or_else(|| if is_short { diagnose_pods(facts, &finished) } else { None })
 }
 
-/// Whether there are fewer than wanted.
-fn is_below(existing: usize, wanted: i64) -> bool {
-    usize::try_from(wanted).is_ok_and(|wanted| existing < wanted)
+/// Whether there are fewer than desired.
+fn is_below(existing: usize, desired: i64) -> bool {
+    usize::try_from(desired).is_ok_and(|desired| existing < desired)
 }
 
-fn pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
-    facts.all("Pod").filter(|pod| pod.is_of(workload)).collect()
+fn owned_pods<'a>(facts: &'a Facts, workload: &Object) -> Vec<&'a Object> {
+    facts.all("Pod").filter(|pod| pod.is_controlled_by(workload)).collect()
 }
 
 /// The most common diagnosis of these Pods. Terminating ones are skipped, since they are being replaced.
-pub(crate) fn of_pods(facts: &Facts, pods: &[&Object]) -> Option<Answer> {
+pub(crate) fn diagnose_pods(facts: &Facts, pods: &[&Object]) -> Option<Diagnosis> {
     let remaining: Vec<&&Object> = pods.iter().filter(|pod| pod.deleted().is_none()).collect();
-    let mut found: BTreeMap<(Component, String), Vec<Answer>> = BTreeMap::new();
-    for answer in remaining.iter().filter_map(|pod| pod::answer(facts, pod)) {
-        found.entry((answer.component, answer.reason.clone())).or_default().push(answer);
+    let mut found: BTreeMap<(Component, String), Vec<Diagnosis>> = BTreeMap::new();
+    for diagnosis in remaining.iter().filter_map(|pod| pod::diagnose(facts, pod)) {
+        found.entry((diagnosis.component, diagnosis.reason.clone())).or_default().push(diagnosis);
     }
-    let most = found.into_values().max_by_key(|same| (same.len(), std::cmp::Reverse(same[0].component)))?;
-    let (same, all) = (most.len(), remaining.len());
-    let mut first = most.into_iter().next()?;
-    if same > 1 {
-        first.sentence = format!("{} This affects {same} of {all} Pods.", with_full_stop(&first.sentence));
+    let most_common = found.into_values().max_by_key(|group| (group.len(), std::cmp::Reverse(group[0].component)))?;
+    let (affected, total) = (most_common.len(), remaining.len());
+    let mut first = most_common.into_iter().next()?;
+    if affected > 1 {
+        first.sentence = format!("{} This affects {affected} of {total} Pods.", with_full_stop(&first.sentence));
     }
     Some(first)
 }
@@ -200,82 +201,95 @@ fn is_suspended(workload: &Object) -> bool {
 }
 
 /// It is paused or suspended.
-fn halted(workload: &Object) -> Option<Answer> {
+fn paused_or_suspended(workload: &Object) -> Option<Diagnosis> {
     let kind = workload.kind().to_lowercase();
-    let n = crate::text::flag(workload.namespace());
+    let namespace_flag = crate::text::namespace_arg(workload.namespace());
     if is_suspended(workload) {
         let sentence = format!("{workload} is suspended: it starts nothing.");
-        let answer = Answer::new(Component::Client, "Suspended", sentence).field(workload, "spec.suspend", "true");
+        let diagnosis =
+            Diagnosis::new(Component::Client, "Suspended", sentence).field(workload, "spec.suspend", "true");
         let patch = "--type=merge -p '{\"spec\":{\"suspend\":false}}'";
-        return Some(answer.next(format!("kubectl patch {kind} {} {patch}{n}", quoted(workload.name()))));
+        return Some(
+            diagnosis.next(format!("kubectl patch {kind} {} {patch}{namespace_flag}", quoted(workload.name()))),
+        );
     }
     let updated = workload.number("/status/updatedReplicas").unwrap_or_default();
-    (workload.at("/spec/paused") == true && updated < wanted(workload)).then(|| {
+    (workload.at("/spec/paused") == true && updated < desired_pods(workload)).then(|| {
         let sentence = format!("{workload} is paused: changes are not rolled out.");
-        let answer =
-            Answer::new(Component::Client, "DeploymentPaused", sentence).field(workload, "spec.paused", "true");
-        answer.next(format!("kubectl rollout resume {kind} {}{n}", quoted(workload.name())))
+        let diagnosis =
+            Diagnosis::new(Component::Client, "DeploymentPaused", sentence).field(workload, "spec.paused", "true");
+        diagnosis.next(format!("kubectl rollout resume {kind} {}{namespace_flag}", quoted(workload.name())))
     })
 }
 
 /// A StatefulSet replaces a Pod only once it is gone, and so does a Job that is configured to wait.
-fn awaits_termination(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn awaits_termination(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let waits = workload.kind() == "StatefulSet" || workload.text("/spec/podReplacementPolicy") == "Failed";
-    pods(facts, workload).into_iter().filter(|_| waits).find_map(|pod| deletion::answer(facts, pod))
+    owned_pods(facts, workload).into_iter().filter(|_| waits).find_map(|pod| deletion::diagnose(facts, pod))
 }
 
 /// With the `OnDelete` strategy, a new template reaches only the Pods that a user deletes.
-fn awaits_deletion(workload: &Object) -> Option<Answer> {
+fn awaits_deletion(workload: &Object) -> Option<Diagnosis> {
     let updated = workload.number("/status/updatedReplicas").or(workload.number("/status/updatedNumberScheduled"));
-    let outdated = wanted(workload) - updated.unwrap_or_default();
-    let exist = workload.number("/status/replicas").or(workload.number("/status/currentNumberScheduled"));
-    if workload.text("/spec/updateStrategy/type") != "OnDelete" || outdated <= 0 || exist < Some(wanted(workload)) {
+    let outdated = desired_pods(workload) - updated.unwrap_or_default();
+    let existing = workload.number("/status/replicas").or(workload.number("/status/currentNumberScheduled"));
+    if workload.text("/spec/updateStrategy/type") != "OnDelete"
+        || outdated <= 0
+        || existing < Some(desired_pods(workload))
+    {
         return None;
     }
-    let sentence =
-        format!("{workload} updates a Pod only when it is deleted; {outdated} of {} are outdated.", wanted(workload));
-    let answer = Answer::new(Component::Client, "UpdateOnDelete", sentence);
-    Some(answer.field(workload, "spec.updateStrategy.type", "OnDelete").next("delete the outdated Pods one at a time"))
+    let sentence = format!(
+        "{workload} updates a Pod only when it is deleted; {outdated} of {} are outdated.",
+        desired_pods(workload)
+    );
+    let diagnosis = Diagnosis::new(Component::Client, "UpdateOnDelete", sentence);
+    Some(
+        diagnosis
+            .field(workload, "spec.updateStrategy.type", "OnDelete")
+            .next("delete the outdated Pods one at a time"),
+    )
 }
 
 /// No Pod has a fault, but some are missing.
-fn incomplete(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn incomplete(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     if is_finished(workload) || matches!(workload.kind(), "CronJob") {
         return None;
     }
-    if workload.kind() == "DaemonSet" && wanted(workload) == 0 {
+    if workload.kind() == "DaemonSet" && desired_pods(workload) == 0 {
         let sentence = format!("No node matches the node selector, affinity and tolerations of {workload}.");
-        let answer = Answer::new(Component::Scheduler, "NodeAffinity", sentence);
+        let diagnosis = Diagnosis::new(Component::Scheduler, "NodeAffinity", sentence);
         return Some(
-            answer.field(workload, "status.desiredNumberScheduled", "0").next("kubectl get nodes --show-labels"),
+            diagnosis.field(workload, "status.desiredNumberScheduled", "0").next("kubectl get nodes --show-labels"),
         );
     }
     if workload.kind() == "Deployment" {
-        let is_missing = wanted(workload) > 0 && facts.lacks("ReplicaSet", |one| one.is_of(workload));
-        return is_missing.then(|| controllers(facts, workload, "has not created a ReplicaSet for it"));
+        let is_missing =
+            desired_pods(workload) > 0 && facts.lacks("ReplicaSet", |child| child.is_controlled_by(workload));
+        return is_missing.then(|| diagnose_controller(facts, workload, "has not created a ReplicaSet for it"));
     }
-    let existing = pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
-    let missing = usize::try_from(wanted(workload)).unwrap_or_default().saturating_sub(existing);
+    let existing = owned_pods(facts, workload).into_iter().filter(|pod| pod.deleted().is_none()).count();
+    let missing = usize::try_from(desired_pods(workload)).unwrap_or_default().saturating_sub(existing);
     // Jobs near completion and ordered StatefulSets create fewer Pods at a time.
     let is_steady = matches!(workload.kind(), "ReplicaSet" | "ReplicationController" | "DaemonSet") || existing == 0;
-    (missing > 0 && is_steady && facts.knows("Pod"))
-        .then(|| controllers(facts, workload, &format!("has yet to create {}", counted(missing, "Pod"))))
+    (missing > 0 && is_steady && facts.is_fully_listed("Pod"))
+        .then(|| diagnose_controller(facts, workload, &format!("has yet to create {}", counted(missing, "Pod"))))
 }
 
 /// Its own status says that Pods are not ready, and no Pod shows why.
-fn uncounted(facts: &Facts, workload: &Object) -> Option<Answer> {
+fn unready_in_status(facts: &Facts, workload: &Object) -> Option<Diagnosis> {
     let ready = match workload.kind() {
         "DaemonSet" => "/status/numberReady",
         "Job" | "CronJob" => return None,
         _ => "/status/readyReplicas",
     };
-    if workload.number(ready).unwrap_or_default() >= wanted(workload) {
+    if workload.number(ready).unwrap_or_default() >= desired_pods(workload) {
         return None;
     }
-    if facts.knows("Pod") {
-        return Some(controllers(facts, workload, "has not yet observed that its Pods are ready"));
+    if facts.is_fully_listed("Pod") {
+        return Some(diagnose_controller(facts, workload, "has not yet observed that its Pods are ready"));
     }
-    let known = format!("{workload}: {}.", count(workload));
-    let unknown = || Answer::new(Component::Workload, "PodsNotReady", known.clone());
-    Some(calls::hidden(facts, "pods", &known).unwrap_or_else(unknown))
+    let symptom = format!("{workload}: {}.", describe_progress(workload));
+    let fallback = || Diagnosis::new(Component::Workload, "PodsNotReady", symptom.clone());
+    Some(calls::diagnose_forbidden_list(facts, "pods", &symptom).unwrap_or_else(fallback))
 }

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use serde_json::Value;
-use trireme_diagnosis::{Answer, Call, Component, Facts, Object, Outcome, Purpose, Subject, diagnose};
+use trireme_diagnosis::{Call, Component, Diagnosis, Facts, Object, Outcome, Purpose, Subject, diagnose};
 use trireme_machinery::{codec::yaml, time};
 
 /// The current time in all cases.
@@ -44,8 +44,8 @@ fn list(value: &Value) -> impl Iterator<Item = &Value> {
 
 /// The facts of a case: `shared` objects and its own; `unseen` kinds could not be read.
 fn facts(shared: &Value, case: &Value) -> Facts {
-    let why = text(&case["why"]);
-    let mut parts = why.split('/').map(str::to_owned);
+    let subject = text(&case["why"]);
+    let mut parts = subject.split('/').map(str::to_owned);
     let kind = parts.next().unwrap();
     let (namespace, name) = match (parts.next().unwrap_or_default(), parts.next()) {
         (namespace, Some(name)) => (namespace, name),
@@ -53,15 +53,15 @@ fn facts(shared: &Value, case: &Value) -> Facts {
     };
     let mut facts = Facts::new(time::parse(NOW).unwrap(), Subject { kind, namespace, name });
     let unseen: Vec<String> = list(&case["unseen"]).map(text).collect();
-    for kind in KINDS.into_iter().filter(|kind| !unseen.iter().any(|one| one == kind)) {
+    for kind in KINDS.into_iter().filter(|kind| !unseen.iter().any(|name| name == kind)) {
         facts.add(kind, []);
     }
-    let own: Vec<&Value> = list(&case["objects"]).collect();
-    let named = |object: &Value| (text(&object["kind"]), text(&object["metadata"]["name"]));
+    let case_objects: Vec<&Value> = list(&case["objects"]).collect();
+    let id = |object: &Value| (text(&object["kind"]), text(&object["metadata"]["name"]));
     // A case's own objects override the shared ones.
-    let others = list(shared).filter(|object| !own.iter().any(|one| named(one) == named(object)));
-    for object in own.iter().copied().chain(others) {
-        let (kind, _) = named(object);
+    let others = list(shared).filter(|object| !case_objects.iter().any(|other| id(other) == id(object)));
+    for object in case_objects.iter().copied().chain(others) {
+        let (kind, _) = id(object);
         if !unseen.contains(&kind) {
             facts.add_some(&kind, [Object(object.clone())]);
         }
@@ -90,19 +90,20 @@ fn call(value: &Value) -> Call {
         "expired" => Outcome::Outdated("certificate expired".to_owned()),
         "early" => Outcome::Premature("certificate not valid yet".to_owned()),
         "stranger" => Outcome::Stranger("404: <html>".to_owned()),
-        other => panic!("no fault {other}"),
+        other => panic!("unknown fault {other}"),
     };
     Call { request: "GET /x".to_owned(), purpose, outcome }
 }
 
 /// Describes how the diagnosis differs from the expected one.
-fn mismatch(case: &Value, answer: &Answer) -> Option<String> {
-    let found = format!("{} {}", answer.component, answer.reason);
-    let says = list(&case["says"]).map(text).find(|words| !serde_json::to_string(answer).unwrap().contains(words));
-    if found == text(&case["answer"]) && says.is_none() {
+fn mismatch(case: &Value, diagnosis: &Diagnosis) -> Option<String> {
+    let found = format!("{} {}", diagnosis.component, diagnosis.reason);
+    let missing_text =
+        list(&case["says"]).map(text).find(|expected| !serde_json::to_string(diagnosis).unwrap().contains(expected));
+    if found == text(&case["answer"]) && missing_text.is_none() {
         return None;
     }
-    Some(format!("{}: {found}, without {says:?}: {answer:#?}", text(&case["about"])))
+    Some(format!("{}: {found}, without {missing_text:?}: {diagnosis:#?}", text(&case["about"])))
 }
 
 fn check(file: &Path) -> (usize, Vec<String>) {
@@ -113,15 +114,15 @@ fn check(file: &Path) -> (usize, Vec<String>) {
 }
 
 #[test]
-fn the_component_at_fault_is_named() {
+fn every_case_gets_the_expected_diagnosis() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/cases");
-    let (mut count, mut complaints) = (0, Vec::new());
+    let (mut count, mut failures) = (0, Vec::new());
     for entry in std::fs::read_dir(directory).unwrap() {
-        let (more, wrong) = check(&entry.unwrap().path());
-        count += more;
-        complaints.extend(wrong);
+        let (cases, mismatches) = check(&entry.unwrap().path());
+        count += cases;
+        failures.extend(mismatches);
     }
-    assert!(complaints.is_empty(), "{} of {count}:\n{}", complaints.len(), complaints.join("\n"));
+    assert!(failures.is_empty(), "{} of {count}:\n{}", failures.len(), failures.join("\n"));
     assert!(count > 70, "only {count} cases were found");
 }
 

@@ -13,35 +13,35 @@ use actix_web::HttpRequest;
 use tokio::io::AsyncWrite;
 
 /// The length of a frame header.
-const HEAD: usize = 9;
+const FRAME_HEADER_LEN: usize = 9;
 /// A GOAWAY (RFC 9113, 6.8) with no error and the maximum stream ID, so that open streams continue.
 const GOAWAY: &[u8] = &[0, 0, 8, 7, 0, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0];
 /// The frames whose header block may continue in the next frame: HEADERS, PUSH_PROMISE, CONTINUATION.
-const HEADERS: [u8; 3] = [1, 5, 9];
+const HEADER_FRAME_TYPES: [u8; 3] = [1, 5, 9];
 /// The flag that ends a header block.
 const END_HEADERS: u8 = 4;
 /// The length of the preface that precedes a client's first frame.
-const PREFACE: usize = 24;
+const PREFACE_LEN: usize = 24;
 /// The maximum size of a request's header frames, like Go's `MaxHeaderBytes` in kube-apiserver.
 const MAX_HEADER_BLOCK: usize = 1 << 20;
 
 /// Whether the client should reconnect. Shared with the connection's data.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Retirement(Rc<Cell<bool>>);
+pub(crate) struct GoawayHandle(Rc<Cell<bool>>);
 
 /// Makes an HTTP/2 client use a new connection for its next requests, if the server's
 /// [settings](crate::Settings::retires) allow it. Requests in flight continue. Does nothing for HTTP/1.1, which has a
 /// header for this.
 pub fn retire(http: &HttpRequest) {
-    if let Some(retirement) = http.conn_data::<Retirement>() {
-        retirement.0.set(true);
+    if let Some(goaway_handle) = http.conn_data::<GoawayHandle>() {
+        goaway_handle.0.set(true);
     }
 }
 
 /// Tracks the frames written to a client.
 #[derive(Debug)]
-pub(crate) struct Frames {
-    retirement: Retirement,
+pub(crate) struct FrameWriter {
+    goaway_handle: GoawayHandle,
     /// The part of the GOAWAY that is not written yet.
     goaway: &'static [u8],
     position: Position,
@@ -50,17 +50,17 @@ pub(crate) struct Frames {
 /// The writer's position in the frame sequence.
 #[derive(Debug, Clone, Copy, Default)]
 struct Position {
-    head: [u8; HEAD],
+    header: [u8; FRAME_HEADER_LEN],
     /// The number of frame header bytes written.
-    known: usize,
+    header_len: usize,
     /// The number of payload bytes remaining.
-    rest: usize,
+    payload_remaining: usize,
     /// Whether a header block continues in the next frame, so that nothing may be inserted.
-    is_open: bool,
+    in_header_block: bool,
     /// Whether any frame was written. The first must be the server's SETTINGS.
-    has_begun: bool,
+    has_started: bool,
     /// The size of the latest header block's frames so far.
-    block: usize,
+    block_len: usize,
 }
 
 /// Fails a connection whose client sends an oversized header block.
@@ -71,14 +71,14 @@ pub(crate) struct HeaderLimit(Position);
 
 impl HeaderLimit {
     pub(crate) fn new() -> Self {
-        Self(Position { rest: PREFACE, ..Position::default() })
+        Self(Position { payload_remaining: PREFACE_LEN, ..Position::default() })
     }
 
     /// Checks the next bytes from the client.
     pub(crate) fn check(&mut self, mut bytes: &[u8]) -> io::Result<()> {
         while !bytes.is_empty() {
             bytes = &bytes[self.0.step(bytes)..];
-            if self.0.block > MAX_HEADER_BLOCK {
+            if self.0.block_len > MAX_HEADER_BLOCK {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "request headers are too large"));
             }
         }
@@ -86,20 +86,20 @@ impl HeaderLimit {
     }
 }
 
-// === impl Frames ===
+// === impl FrameWriter ===
 
-impl Frames {
+impl FrameWriter {
     pub(crate) fn new() -> Self {
-        Self { retirement: Retirement::default(), goaway: GOAWAY, position: Position::default() }
+        Self { goaway_handle: GoawayHandle::default(), goaway: GOAWAY, position: Position::default() }
     }
 
     /// The handle to store in the connection's data.
-    pub(crate) fn retirement(&self) -> Retirement {
-        self.retirement.clone()
+    pub(crate) fn goaway_handle(&self) -> GoawayHandle {
+        self.goaway_handle.clone()
     }
 
-    fn sends_goaway(&self) -> bool {
-        self.retirement.0.get() && !self.goaway.is_empty()
+    fn is_goaway_pending(&self) -> bool {
+        self.goaway_handle.0.get() && !self.goaway.is_empty()
     }
 
     /// Writes to the client, inserting a requested GOAWAY at the first opportunity.
@@ -109,39 +109,39 @@ impl Frames {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let mut most = bytes.len();
-        if self.sends_goaway() && !self.position.at_boundary() {
-            most = self.position.until_boundary(bytes);
+        let mut limit = bytes.len();
+        if self.is_goaway_pending() && !self.position.at_boundary() {
+            limit = self.position.until_boundary(bytes);
         }
-        while self.sends_goaway() && self.position.at_boundary() {
+        while self.is_goaway_pending() && self.position.at_boundary() {
             let written = ready!(Pin::new(&mut *stream).poll_write(cx, self.goaway))?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
             self.goaway = &self.goaway[written..];
         }
-        let written = ready!(Pin::new(stream).poll_write(cx, &bytes[..most]))?;
-        self.position.pass(&bytes[..written]);
+        let written = ready!(Pin::new(stream).poll_write(cx, &bytes[..limit]))?;
+        self.position.advance(&bytes[..written]);
         Poll::Ready(Ok(written))
     }
 
-    /// The same for vectored writes.
+    /// Like `poll_write`, for vectored writes.
     pub(crate) fn poll_write_vectored<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if self.sends_goaway() {
+        if self.is_goaway_pending() {
             let first = parts.iter().find(|part| !part.is_empty());
             return self.poll_write(stream, cx, first.map_or(&[][..], |part| &part[..]));
         }
         let written = ready!(Pin::new(stream).poll_write_vectored(cx, parts))?;
-        let mut left = written;
+        let mut remaining = written;
         for part in parts {
-            let here = left.min(part.len());
-            self.position.pass(&part[..here]);
-            left -= here;
+            let len = remaining.min(part.len());
+            self.position.advance(&part[..len]);
+            remaining -= len;
         }
         Poll::Ready(Ok(written))
     }
@@ -151,46 +151,47 @@ impl Frames {
 
 impl Position {
     fn at_boundary(&self) -> bool {
-        self.has_begun && self.known == 0 && self.rest == 0 && !self.is_open
+        self.has_started && self.header_len == 0 && self.payload_remaining == 0 && !self.in_header_block
     }
 
     /// Advances to the end of the current header or frame, or of these bytes. Returns the number of bytes consumed.
     fn step(&mut self, bytes: &[u8]) -> usize {
-        if self.rest > 0 {
-            let part = self.rest.min(bytes.len());
-            self.rest -= part;
-            return part;
+        if self.payload_remaining > 0 {
+            let len = self.payload_remaining.min(bytes.len());
+            self.payload_remaining -= len;
+            return len;
         }
-        let part = (HEAD - self.known).min(bytes.len());
-        self.head[self.known..self.known + part].copy_from_slice(&bytes[..part]);
-        self.known += part;
-        if self.known == HEAD {
-            let [high, middle, low, kind, flags, ..] = self.head;
-            self.rest = u32::from_be_bytes([0, high, middle, low]) as usize;
-            if HEADERS.contains(&kind) {
-                self.block = HEAD + self.rest + if self.is_open { self.block } else { 0 };
-                self.is_open = flags & END_HEADERS == 0;
+        let len = (FRAME_HEADER_LEN - self.header_len).min(bytes.len());
+        self.header[self.header_len..self.header_len + len].copy_from_slice(&bytes[..len]);
+        self.header_len += len;
+        if self.header_len == FRAME_HEADER_LEN {
+            let [high, middle, low, kind, flags, ..] = self.header;
+            self.payload_remaining = u32::from_be_bytes([0, high, middle, low]) as usize;
+            if HEADER_FRAME_TYPES.contains(&kind) {
+                self.block_len =
+                    FRAME_HEADER_LEN + self.payload_remaining + if self.in_header_block { self.block_len } else { 0 };
+                self.in_header_block = flags & END_HEADERS == 0;
             }
-            self.known = 0;
-            self.has_begun = true;
+            self.header_len = 0;
+            self.has_started = true;
         }
-        part
+        len
     }
 
-    fn pass(&mut self, mut bytes: &[u8]) {
+    fn advance(&mut self, mut bytes: &[u8]) {
         while !bytes.is_empty() {
-            let part = self.step(bytes);
-            bytes = &bytes[part..];
+            let len = self.step(bytes);
+            bytes = &bytes[len..];
         }
     }
 
     /// The number of these bytes before a frame can be inserted.
     fn until_boundary(mut self, bytes: &[u8]) -> usize {
-        let mut passed = 0;
-        while passed < bytes.len() && !self.at_boundary() {
-            passed += self.step(&bytes[passed..]);
+        let mut consumed = 0;
+        while consumed < bytes.len() && !self.at_boundary() {
+            consumed += self.step(&bytes[consumed..]);
         }
-        passed
+        consumed
     }
 }
 
@@ -225,25 +226,26 @@ mod tests {
         let all = frames.concat();
         for size in [1, 4, 9, 100] {
             for requested in 0..all.len() {
-                let (mut written, mut out, mut passing) = (0, Vec::new(), Frames::new());
-                let mut retired = None;
+                let (mut written, mut out, mut writer) = (0, Vec::new(), FrameWriter::new());
+                let mut retired_at = None;
                 while written < all.len() {
-                    if written >= requested && retired.is_none() {
-                        passing.retirement().0.set(true);
-                        retired = Some(written);
+                    if written >= requested && retired_at.is_none() {
+                        writer.goaway_handle().0.set(true);
+                        retired_at = Some(written);
                     }
                     let part = &all[written..all.len().min(written + size)];
                     written += match written % 2 {
-                        0 => poll_fn(|cx| passing.poll_write(&mut out, cx, part)).await.unwrap(),
+                        0 => poll_fn(|cx| writer.poll_write(&mut out, cx, part)).await.unwrap(),
                         _ => {
                             let parts = [IoSlice::new(&[]), IoSlice::new(part)];
-                            poll_fn(|cx| passing.poll_write_vectored(&mut out, cx, &parts)).await.unwrap()
+                            poll_fn(|cx| writer.poll_write_vectored(&mut out, cx, &parts)).await.unwrap()
                         }
                     };
                 }
-                let room = [settings, response].into_iter().find(|room| retired.is_some_and(|at| at <= *room));
-                let expected = match room {
-                    Some(room) => [&all[..room], GOAWAY, &all[room..]].concat(),
+                let boundary =
+                    [settings, response].into_iter().find(|boundary| retired_at.is_some_and(|at| at <= *boundary));
+                let expected = match boundary {
+                    Some(boundary) => [&all[..boundary], GOAWAY, &all[boundary..]].concat(),
                     None => all.clone(),
                 };
                 assert_eq!(out, expected, "requested after {requested} bytes, in parts of {size}");

@@ -11,38 +11,38 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf as _, BytesMut};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use crate::frames::{Frames, HeaderLimit, Retirement};
+use crate::frames::{FrameWriter, GoawayHandle, HeaderLimit};
 
 /// The read size while waiting for the request head.
-const CHUNK: usize = 4 << 10;
+const CHUNK_BYTES: usize = 4 << 10;
 /// A longer head is not inspected.
 const MAX_HEAD_BYTES: usize = 64 << 10;
 /// The replacement header, which actix accepts.
-const WEBSOCKET: &[u8] = b"Upgrade: websocket\r\n";
+const WEBSOCKET_UPGRADE: &[u8] = b"Upgrade: websocket\r\n";
 
-/// Whether a connection's first request asked for SPDY. It is shared, because the connection's data is created before
-/// the head arrives.
+/// Whether a connection's first request was a SPDY upgrade. It is shared, because the connection's data is created
+/// before the head arrives.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Spdy(Rc<Cell<bool>>);
+pub(crate) struct SpdyFlag(Rc<Cell<bool>>);
 
 /// A connection whose first request head is inspected.
 #[derive(Debug)]
 pub(crate) struct Inspected<S> {
     stream: S,
-    spdy: Spdy,
+    spdy: SpdyFlag,
     /// Bytes that were read but not passed on yet.
-    held: BytesMut,
+    buffer: BytesMut,
     /// Whether the head is still incomplete.
     inspecting: bool,
     /// Tracks the written frames, if enabled.
-    frames: Option<Frames>,
+    frames: Option<FrameWriter>,
     /// Tracks the frames that are read, for HTTP/2.
     header_limit: Option<HeaderLimit>,
 }
 
-// === impl Spdy ===
+// === impl SpdyFlag ===
 
-impl Spdy {
+impl SpdyFlag {
     pub(crate) fn requested(&self) -> bool {
         self.0.get()
     }
@@ -52,14 +52,14 @@ impl Spdy {
 
 impl<S> Inspected<S> {
     /// Inspects the first head if `inspecting`, for HTTP/1.1. `frames` tracks the output.
-    pub(crate) fn new(stream: S, inspecting: bool, frames: Option<Frames>) -> Self {
+    pub(crate) fn new(stream: S, inspecting: bool, frames: Option<FrameWriter>) -> Self {
         let header_limit = (!inspecting).then(HeaderLimit::new);
-        Self { stream, spdy: Spdy::default(), held: BytesMut::new(), inspecting, frames, header_limit }
+        Self { stream, spdy: SpdyFlag::default(), buffer: BytesMut::new(), inspecting, frames, header_limit }
     }
 
     /// The handle that makes the client reconnect.
-    pub(crate) fn retirement(&self) -> Option<Retirement> {
-        self.frames.as_ref().map(Frames::retirement)
+    pub(crate) fn goaway_handle(&self) -> Option<GoawayHandle> {
+        self.frames.as_ref().map(FrameWriter::goaway_handle)
     }
 
     /// The underlying stream.
@@ -67,21 +67,21 @@ impl<S> Inspected<S> {
         &self.stream
     }
 
-    /// Whether the first head asked for SPDY, once it has arrived.
-    pub(crate) fn spdy(&self) -> Spdy {
+    /// Whether the first head requested SPDY, once it has arrived.
+    pub(crate) fn spdy(&self) -> SpdyFlag {
         self.spdy.clone()
     }
 
     /// Buffers the bytes read while the head is incomplete.
     fn inspect(&mut self, read: &[u8]) {
         // The empty line may have come in two parts.
-        let known = self.held.len().saturating_sub(2);
-        self.held.extend_from_slice(read);
-        let end = end(&self.held[known..]);
+        let scanned = self.buffer.len().saturating_sub(2);
+        self.buffer.extend_from_slice(read);
+        let end = find_head_end(&self.buffer[scanned..]);
         if let Some(end) = end {
-            self.spdy.0.set(translate(&mut self.held, known + end));
+            self.spdy.0.set(rewrite_spdy_upgrade(&mut self.buffer, scanned + end));
         }
-        self.inspecting = end.is_none() && !read.is_empty() && self.held.len() < MAX_HEAD_BYTES;
+        self.inspecting = end.is_none() && !read.is_empty() && self.buffer.len() < MAX_HEAD_BYTES;
     }
 }
 
@@ -94,20 +94,20 @@ impl<S: AsyncRead + Unpin> AsyncRead for Inspected<S> {
             return Poll::Ready(limit.check(&buf.filled()[before..]));
         }
         while this.inspecting {
-            let mut chunk = [0; CHUNK];
+            let mut chunk = [0; CHUNK_BYTES];
             let mut read = ReadBuf::new(&mut chunk);
             ready!(Pin::new(&mut this.stream).poll_read(cx, &mut read))?;
             this.inspect(read.filled());
         }
-        if this.held.is_empty() {
+        if this.buffer.is_empty() {
             return Pin::new(&mut this.stream).poll_read(cx, buf);
         }
-        let part = this.held.len().min(buf.remaining());
-        buf.put_slice(&this.held[..part]);
-        this.held.advance(part);
-        if this.held.is_empty() {
+        let len = this.buffer.len().min(buf.remaining());
+        buf.put_slice(&this.buffer[..len]);
+        this.buffer.advance(len);
+        if this.buffer.is_empty() {
             // Free the buffer, since most connections are long-lived and no longer need it.
-            this.held = BytesMut::new();
+            this.buffer = BytesMut::new();
         }
         Poll::Ready(Ok(()))
     }
@@ -148,7 +148,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Inspected<S> {
 }
 
 /// Where the first empty line ends. Some clients write no carriage returns.
-fn end(text: &[u8]) -> Option<usize> {
+fn find_head_end(text: &[u8]) -> Option<usize> {
     (0..text.len()).find_map(|at| match &text[at..] {
         [b'\n', b'\n', ..] => Some(at + 2),
         [b'\n', b'\r', b'\n', ..] => Some(at + 3),
@@ -157,18 +157,18 @@ fn end(text: &[u8]) -> Option<usize> {
 }
 
 /// Replaces a SPDY upgrade in the head (up to `end`) with WebSocket. Returns whether it did.
-fn translate(held: &mut BytesMut, end: usize) -> bool {
+fn rewrite_spdy_upgrade(buffer: &mut BytesMut, end: usize) -> bool {
     let mut next = 0;
-    let line = held[..end].split_inclusive(|byte| *byte == b'\n').find_map(|line| {
-        let begin = next;
+    let line = buffer[..end].split_inclusive(|byte| *byte == b'\n').find_map(|line| {
+        let start = next;
         next += line.len();
-        requests_spdy(line).then_some(begin..next)
+        requests_spdy(line).then_some(start..next)
     });
     let Some(line) = line else { return false };
-    let rest = held.split_off(line.end);
-    held.truncate(line.start);
-    held.extend_from_slice(WEBSOCKET);
-    held.extend_from_slice(&rest);
+    let rest = buffer.split_off(line.end);
+    buffer.truncate(line.start);
+    buffer.extend_from_slice(WEBSOCKET_UPGRADE);
+    buffer.extend_from_slice(&rest);
     true
 }
 
@@ -184,11 +184,11 @@ mod tests {
 
     use super::*;
 
-    /// Feeds these parts to a connection one by one. Returns what is read, and whether it asked for SPDY.
-    async fn inspects(parts: &[&str]) -> (String, bool) {
+    /// Feeds these parts to a connection one by one. Returns what is read, and whether it requested SPDY.
+    async fn read_inspected(parts: &[&str]) -> (String, bool) {
         let (mut client, server) = duplex(1 << 20);
         let mut inspected = Inspected::new(server, true, None);
-        let (mut all, mut chunk) = (Vec::new(), [0; 7]);
+        let (mut output, mut chunk) = (Vec::new(), [0; 7]);
         for part in parts {
             client.write_all(part.as_bytes()).await.unwrap();
             // Read whatever is available so far.
@@ -196,17 +196,17 @@ mod tests {
             let length = futures::poll!(&mut read);
             drop(read);
             if let Poll::Ready(length) = length {
-                all.extend_from_slice(&chunk[..length.unwrap()]);
+                output.extend_from_slice(&chunk[..length.unwrap()]);
             }
         }
         drop(client);
-        inspected.read_to_end(&mut all).await.unwrap();
-        (String::from_utf8(all).unwrap(), inspected.spdy().requested())
+        inspected.read_to_end(&mut output).await.unwrap();
+        (String::from_utf8(output).unwrap(), inspected.spdy().requested())
     }
 
     #[tokio::test]
     async fn spdy_upgrade_is_presented_as_websocket() {
-        for (requested, inspected) in [
+        for (input, expected) in [
             // As client-go writes it.
             (
                 &["POST /exec HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\
@@ -219,7 +219,7 @@ mod tests {
                 "POST /exec HTTP/1.1\r\nUpgrade: websocket\r\nHost: a\r\n\r\n\u{1}first frame",
             ),
         ] {
-            assert_eq!(inspects(requested).await, (inspected.to_owned(), true));
+            assert_eq!(read_inspected(input).await, (expected.to_owned(), true));
         }
     }
 
@@ -227,7 +227,7 @@ mod tests {
     async fn other_requests_pass_unchanged() {
         let long = format!("GET / HTTP/1.1\r\nX: {}\r\nUpgrade: SPDY/3.1\r\n\r\n", "x".repeat(MAX_HEAD_BYTES));
         for parts in [
-            // Only the first head is looked at.
+            // Only the first head is inspected.
             &["GET / HTTP/1.1\r\nUpgrade: websocket\r\n\r\n", "GET / HTTP/1.1\r\nUpgrade: SPDY/3.1\r\n\r\n"][..],
             &["POST / HTTP/1.1\r\nContent-Length: 20\r\n\r\nUpgrade: SPDY/3.1\r\n\r\n"],
             &["GET / HTTP/1.1\r\nX: Upgrade: SPDY/3.1\r\n\r\n"],
@@ -236,12 +236,12 @@ mod tests {
             &[long.as_str()],
             &[],
         ] {
-            assert_eq!(inspects(parts).await, (parts.concat(), false));
+            assert_eq!(read_inspected(parts).await, (parts.concat(), false));
         }
     }
 
     #[tokio::test]
-    async fn a_head_without_carriage_returns_is_not_held_back() {
+    async fn head_without_carriage_returns_is_not_delayed() {
         let (mut client, server) = duplex(64);
         let mut inspected = Inspected::new(server, true, None);
         client.write_all(b"GET / HTTP/1.0\n\n").await.unwrap();

@@ -1,9 +1,9 @@
 //! HTTPS with actix-web, and connection upgrades.
 //!
-//! `exec`, `attach`, `port-forward` and proxies upgrade a connection to WebSocket or, for clients before Kubernetes 1.31
-//! and for kube-apiserver, to SPDY/3.1. Actix supports only the former. So a connection's first request is inspected
-//! (`inspect`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::asked`] returns the original
-//! protocol, and [`follow`] relays the stream to a backend without parsing it.
+//! `exec`, `attach`, `port-forward` and proxies upgrade a connection to WebSocket or, for clients before Kubernetes
+//! 1.31 and for kube-apiserver, to SPDY/3.1. Actix supports only the former. So a connection's first request is
+//! inspected (`inspect`), and a SPDY upgrade is presented to actix as a WebSocket one. [`Upgrade::requested`] returns
+//! the original protocol, and [`relay`] relays the stream to a backend without parsing it.
 //!
 //! [`retire`] makes an HTTP/2 client reconnect, which actix cannot do either (`frames`).
 
@@ -15,4 +15,9 @@ mod upgrade;
 
 pub use frames::retire;
 pub use server::{Settings, serve};
-pub use upgrade::{Error, PROTOCOL_VERSION, Pace, Upgrade, follow, join};
+pub use upgrade::{BandwidthLimit, Error, PROTOCOL_VERSION, Upgrade, join, relay};
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {upgrade::Pace, upgrade::follow};

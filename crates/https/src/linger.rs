@@ -1,8 +1,8 @@
 //! Lingering close for upgraded connections.
 //!
-//! When a socket is closed, output that is still queued for a slow client survives only until the client sends something:
-//! the kernel responds with a reset and discards it. Clients of `exec` send a ping every few seconds. So an upgraded
-//! connection is only half-closed, and read until the client closes it too.
+//! When a socket is closed, output that is still queued for a slow client survives only until the client sends
+//! something: the kernel responds with a reset and discards it. Clients of `exec` send a ping every few seconds. So an
+//! upgraded connection is only half-closed, and read until the client closes it too.
 
 use std::io;
 use std::pin::Pin;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _, ReadBuf};
 
 /// How long a client has to read the queued output, which is a few megabytes at most.
-const TIMEOUT: Duration = Duration::from_secs(300);
+const LINGER_TIMEOUT: Duration = Duration::from_secs(300);
 const SWITCHING_PROTOCOLS: &[u8] = b"HTTP/1.1 101 ";
 
 /// A connection that can be moved to a task of its own.
@@ -41,7 +41,7 @@ impl<S: Connection> Linger<S> {
         self.stream.as_mut().map(Pin::new).ok_or_else(|| io::ErrorKind::NotConnected.into())
     }
 
-    fn note_upgrade(&mut self, output: &[u8]) {
+    fn detect_upgrade(&mut self, output: &[u8]) {
         self.upgraded |= output.starts_with(SWITCHING_PROTOCOLS);
     }
 }
@@ -52,7 +52,7 @@ impl<S: Connection> Drop for Linger<S> {
             && let Some(stream) = self.stream.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            runtime.spawn(async { tokio::time::timeout(TIMEOUT, drain(stream)).await });
+            runtime.spawn(async { tokio::time::timeout(LINGER_TIMEOUT, drain(stream)).await });
         }
     }
 }
@@ -71,7 +71,7 @@ impl<S: Connection> AsyncRead for Linger<S> {
 
 impl<S: Connection> AsyncWrite for Linger<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        self.note_upgrade(buf);
+        self.detect_upgrade(buf);
         self.pinned()?.poll_write(cx, buf)
     }
 

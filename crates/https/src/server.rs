@@ -16,7 +16,7 @@ use actix_web::dev::{AppConfig, Extensions};
 use actix_web::rt::net::TcpStream;
 use rustls::ServerConfig;
 
-use crate::frames::Frames;
+use crate::frames::FrameWriter;
 use crate::inspect::Inspected;
 use crate::linger::Linger;
 
@@ -25,11 +25,11 @@ type Accepted = Inspected<Linger<TlsStream<TcpStream>>>;
 
 /// The maximum concurrent handshakes per thread, equal to actix's connection limit. With its lower default, silent
 /// clients soon use up all slots and lock everyone out.
-const HANDSHAKES: usize = 25_600;
+const MAX_CONCURRENT_HANDSHAKES: usize = 25_600;
 /// actix panics with more workers than this, or with none.
 const MAX_WORKERS: usize = 512;
 /// How long a client has to close a connection after the server has.
-const DISCONNECT: Duration = Duration::from_secs(1);
+const DISCONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A server's connection settings.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +46,7 @@ pub struct Settings {
     pub retires: bool,
 }
 
-/// Serves an application, without installing signal handlers. `connected` is called for each connection after its
+/// Serves an application, without installing signal handlers. `on_connect` is called for each connection after its
 /// handshake, and stores data for its requests (`HttpRequest::conn_data`).
 ///
 /// # Errors
@@ -55,7 +55,7 @@ pub fn serve<F, I, S, B>(
     listener: TcpListener,
     tls: &Arc<ServerConfig>,
     settings: Settings,
-    connected: fn(&TlsStream<TcpStream>, &mut Extensions),
+    on_connect: fn(&TlsStream<TcpStream>, &mut Extensions),
     app: F,
 ) -> io::Result<Server>
 where
@@ -69,50 +69,50 @@ where
     S::Service: 'static,
     B: MessageBody + 'static,
 {
-    max_concurrent_tls_connect(HANDSHAKES);
+    max_concurrent_tls_connect(MAX_CONCURRENT_HANDSHAKES);
     let workers = settings.workers.clamp(1, MAX_WORKERS);
     let builder = ServerBuilder::default().workers(workers).disable_signals().shutdown_timeout(settings.shutdown);
-    let stops = builder.graceful_shutdown_signal();
+    let shutdown_signal = builder.graceful_shutdown_signal();
     let tls = (**tls).clone();
     let builder = builder.listen("https", listener, move || {
-        let stops = stops.clone();
+        let shutdown_signal = shutdown_signal.clone();
         let app = app().into_factory().map_err(|error| {
             let error: actix_web::Error = error.into();
             error.error_response()
         });
         let http = HttpService::build()
             .graceful_shutdown_signal(move || {
-                let stops = stops.clone();
-                async move { stops.notified().await }
+                let shutdown_signal = shutdown_signal.clone();
+                async move { shutdown_signal.notified().await }
             })
             .keep_alive(settings.keep_alive)
             .client_request_timeout(settings.head)
-            .client_disconnect_timeout(DISCONNECT)
+            .client_disconnect_timeout(DISCONNECT_TIMEOUT)
             .on_connect_ext(move |io: &Accepted, data: &mut Extensions| {
                 data.insert(io.spdy());
-                if let Some(retirement) = io.retirement() {
-                    data.insert(retirement);
+                if let Some(goaway_handle) = io.goaway_handle() {
+                    data.insert(goaway_handle);
                 }
                 if let Some(tls) = io.stream().get_ref() {
-                    connected(tls, data);
+                    on_connect(tls, data);
                 }
             })
             .finish(map_config(app, |()| AppConfig::default()));
         Acceptor::new(tls.clone())
             .map_err(TlsError::into_service_error)
-            .map(move |io| inspected(io, settings.retires))
+            .map(move |io| wrap_connection(io, settings.retires))
             .and_then(http.map_err(TlsError::Service))
     })?;
     Ok(builder.run())
 }
 
 /// Wraps a connection after its handshake.
-fn inspected(io: TlsStream<TcpStream>, retires: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
+fn wrap_connection(io: TlsStream<TcpStream>, allows_goaway: bool) -> (Accepted, Protocol, Option<SocketAddr>) {
     let (tcp, session) = io.get_ref();
     let http2 = session.alpn_protocol() == Some(b"h2".as_slice());
     // A failure only makes the connection slower.
     let _ = tcp.set_nodelay(true);
     let peer = tcp.peer_addr().ok();
     let protocol = if http2 { Protocol::Http2 } else { Protocol::Http1 };
-    (Inspected::new(Linger::new(io), !http2, (http2 && retires).then(Frames::new)), protocol, peer)
+    (Inspected::new(Linger::new(io), !http2, (http2 && allows_goaway).then(FrameWriter::new)), protocol, peer)
 }

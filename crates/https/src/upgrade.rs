@@ -17,7 +17,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::io::ReaderStream;
 
-use crate::inspect::Spdy;
+use crate::inspect::SpdyFlag;
 
 /// The header with which the ends of a SPDY connection negotiate the stream protocol.
 pub const PROTOCOL_VERSION: &str = "x-stream-protocol-version";
@@ -36,9 +36,9 @@ const ERROR_HEADERS: [&str; 2] = ["content-type", "x-accepted-stream-protocol-ve
 /// A longer error body is omitted.
 const MAX_ERROR_BYTES: usize = 1 << 20;
 /// The size of one read from a backend.
-const CHUNK: usize = 32 << 10;
+const CHUNK_BYTES: usize = 32 << 10;
 /// How much idle time can be made up for. Timers fire late, which would otherwise keep slowing small writes down.
-const CREDIT: Duration = Duration::from_millis(100);
+const MAX_BURST_CREDIT: Duration = Duration::from_millis(100);
 
 /// A protocol that a connection can upgrade to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,13 +51,13 @@ pub enum Upgrade {
 
 /// A joined connection's bandwidth limit in bytes per second, in each direction; 0 means unlimited.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Pace(pub u64);
+pub struct BandwidthLimit(pub u64);
 
 /// The rate limiter for one direction of a connection.
 struct RateLimiter {
-    pace: Pace,
+    limit: BandwidthLimit,
     /// When all bytes so far will have passed.
-    free: Instant,
+    ready_at: Instant,
 }
 
 /// Why a backend's response could not be relayed.
@@ -74,13 +74,13 @@ pub enum Error {
 // === impl RateLimiter ===
 
 impl RateLimiter {
-    fn new(pace: Pace) -> Self {
-        Self { pace, free: Instant::now() }
+    fn new(limit: BandwidthLimit) -> Self {
+        Self { limit, ready_at: Instant::now() }
     }
 
     /// Waits until `bytes` bytes may pass.
-    fn pass(&mut self, bytes: usize) -> impl Future<Output = ()> + use<> {
-        let until = (self.pace.0 > 0).then(|| self.take(Instant::now(), bytes));
+    fn throttle(&mut self, bytes: usize) -> impl Future<Output = ()> + use<> {
+        let until = (self.limit.0 > 0).then(|| self.reserve(Instant::now(), bytes));
         async move {
             if let Some(until) = until {
                 sleep_until(until).await;
@@ -89,19 +89,19 @@ impl RateLimiter {
     }
 
     /// Returns when `bytes` bytes that arrive `now` will have passed.
-    fn take(&mut self, now: Instant, bytes: usize) -> Instant {
-        let from = now.checked_sub(CREDIT).map_or(now, |least| self.free.max(least));
-        self.free = from + Duration::from_secs_f64(bytes as f64 / self.pace.0 as f64);
-        self.free
+    fn reserve(&mut self, now: Instant, bytes: usize) -> Instant {
+        let from = now.checked_sub(MAX_BURST_CREDIT).map_or(now, |earliest| self.ready_at.max(earliest));
+        self.ready_at = from + Duration::from_secs_f64(bytes as f64 / self.limit.0 as f64);
+        self.ready_at
     }
 }
 
 // === impl Upgrade ===
 
 impl Upgrade {
-    /// The upgrade that a request asks for, if any. SPDY is detected only behind [`serve`](crate::serve).
+    /// The upgrade that a request specifies, if any. SPDY is detected only behind [`serve`](crate::serve).
     #[must_use]
-    pub fn asked(http: &HttpRequest) -> Option<Self> {
+    pub fn requested(http: &HttpRequest) -> Option<Self> {
         let lower = |name: header::HeaderName| {
             let value = http.headers().get(name).and_then(|value| value.to_str().ok());
             value.unwrap_or_default().to_ascii_lowercase()
@@ -109,7 +109,7 @@ impl Upgrade {
         if !lower(header::CONNECTION).contains("upgrade") || lower(header::UPGRADE) != "websocket" {
             return None;
         }
-        let spdy = http.conn_data::<Spdy>().is_some_and(Spdy::requested);
+        let spdy = http.conn_data::<SpdyFlag>().is_some_and(SpdyFlag::requested);
         Some(if spdy { Self::Spdy } else { Self::WebSocket })
     }
 
@@ -160,17 +160,21 @@ impl Upgrade {
 ///
 /// # Errors
 /// The backend neither upgraded nor returned an error, or its connection was lost.
-pub async fn follow(reply: http::Response<Incoming>, payload: Payload, pace: Pace) -> Result<HttpResponse, Error> {
-    match reply.status().as_u16() {
-        101 => join(reply, payload, pace).await,
+pub async fn relay(
+    backend_response: http::Response<Incoming>,
+    payload: Payload,
+    limit: BandwidthLimit,
+) -> Result<HttpResponse, Error> {
+    match backend_response.status().as_u16() {
+        101 => join(backend_response, payload, limit).await,
         code if code >= 400 => {
             let code = StatusCode::from_u16(code).unwrap_or(StatusCode::BAD_GATEWAY);
             let mut response = HttpResponse::build(code);
-            copy(reply.headers(), &ERROR_HEADERS, |name, value| {
+            copy_headers(backend_response.headers(), &ERROR_HEADERS, |name, value| {
                 response.append_header((name, value));
             });
             // Buffer the body, since actix does not use chunked encoding in response to an upgrade request.
-            let text = Limited::new(reply.into_body(), MAX_ERROR_BYTES).collect().await;
+            let text = Limited::new(backend_response.into_body(), MAX_ERROR_BYTES).collect().await;
             Ok(response.body(text.map(Collected::to_bytes).unwrap_or_default()))
         }
         code => Err(Error::Answer(code)),
@@ -183,47 +187,70 @@ pub async fn follow(reply: http::Response<Incoming>, payload: Payload, pace: Pac
 /// # Errors
 /// The backend's connection was lost.
 pub async fn join(
-    mut reply: http::Response<Incoming>,
+    mut backend_response: http::Response<Incoming>,
     mut payload: Payload,
-    pace: Pace,
+    limit: BandwidthLimit,
 ) -> Result<HttpResponse, Error> {
-    let upgraded = hyper::upgrade::on(&mut reply).await?;
+    let upgraded = hyper::upgrade::on(&mut backend_response).await?;
     let (from_backend, mut to_backend) = tokio::io::split(TokioIo::new(upgraded));
-    let mut limiter = RateLimiter::new(pace);
+    let mut limiter = RateLimiter::new(limit);
     // The payload is bound to this thread; the task ends when either side closes.
     actix_web::rt::spawn(async move {
         while let Some(Ok(chunk)) = payload.next().await {
-            limiter.pass(chunk.len()).await;
+            limiter.throttle(chunk.len()).await;
             if to_backend.write_all(&chunk).await.is_err() || to_backend.flush().await.is_err() {
                 break;
             }
         }
-        // The backend may be gone already.
+        // The backend may have disconnected already.
         let _ = to_backend.shutdown().await;
     });
     let mut response = HttpResponse::SwitchingProtocols();
-    let protocol = reply.headers().get(http::header::UPGRADE).and_then(|value| value.to_str().ok());
+    let protocol = backend_response.headers().get(http::header::UPGRADE).and_then(|value| value.to_str().ok());
     response.upgrade(protocol.unwrap_or(Upgrade::WebSocket.name()).to_owned());
-    copy(reply.headers(), &NEGOTIATED_HEADERS, |name, value| {
+    copy_headers(backend_response.headers(), &NEGOTIATED_HEADERS, |name, value| {
         response.append_header((name, value));
     });
-    let mut limiter = RateLimiter::new(pace);
-    let pieces = ReaderStream::with_capacity(from_backend, CHUNK).then(move |piece| {
-        let passing = limiter.pass(piece.as_ref().map_or(0, Bytes::len));
+    let mut limiter = RateLimiter::new(limit);
+    let chunks = ReaderStream::with_capacity(from_backend, CHUNK_BYTES).then(move |chunk| {
+        let delay = limiter.throttle(chunk.as_ref().map_or(0, Bytes::len));
         async move {
-            passing.await;
-            piece
+            delay.await;
+            chunk
         }
     });
-    Ok(response.body(BodyStream::new(pieces)))
+    Ok(response.body(BodyStream::new(chunks)))
 }
 
-/// Passes a backend's values for these headers to `to`.
-fn copy(from: &HeaderMap, names: &[&str], mut to: impl FnMut(&str, &[u8])) {
+/// Passes a backend's values for these headers to `append`.
+fn copy_headers(from: &HeaderMap, names: &[&str], mut append: impl FnMut(&str, &[u8])) {
     for name in names {
         for value in from.get_all(*name) {
-            to(name, value.as_bytes());
+            append(name, value.as_bytes());
         }
+    }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+pub use self::BandwidthLimit as Pace;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `relay`")]
+pub async fn follow(
+    backend_response: http::Response<Incoming>,
+    payload: Payload,
+    limit: BandwidthLimit,
+) -> Result<HttpResponse, Error> {
+    relay(backend_response, payload, limit).await
+}
+
+impl Upgrade {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `requested`")]
+    pub fn asked(http: &HttpRequest) -> Option<Self> {
+        Self::requested(http)
     }
 }
 
@@ -235,24 +262,24 @@ mod tests {
 
     #[tokio::test]
     async fn only_rate_limited_connections_are_delayed() {
-        let mut slow = pin!(RateLimiter::new(Pace(1)).pass(1000));
+        let mut slow = pin!(RateLimiter::new(BandwidthLimit(1)).throttle(1000));
         assert!(futures::poll!(&mut slow).is_pending());
-        let mut fast = pin!(RateLimiter::new(Pace::default()).pass(usize::MAX));
+        let mut fast = pin!(RateLimiter::new(BandwidthLimit::default()).throttle(usize::MAX));
         assert!(futures::poll!(&mut fast).is_ready());
     }
 
     #[test]
-    fn small_pieces_are_as_fast_as_large_ones() {
+    fn small_chunks_are_as_fast_as_large_ones() {
         let started = Instant::now();
-        let mut limiter = RateLimiter { pace: Pace(1000), free: started };
+        let mut limiter = RateLimiter { limit: BandwidthLimit(1000), ready_at: started };
         let mut now = started;
         for _ in 0..1000 {
             // Every timer is late.
-            now = limiter.take(now, 1) + Duration::from_millis(1);
+            now = limiter.reserve(now, 1) + Duration::from_millis(1);
         }
-        assert_eq!(limiter.free, started + Duration::from_secs(1));
+        assert_eq!(limiter.ready_at, started + Duration::from_secs(1));
         // A long pause does not earn an equally long burst.
         now += Duration::from_secs(10);
-        assert_eq!(limiter.take(now, 1000), now + Duration::from_secs(1) - CREDIT);
+        assert_eq!(limiter.reserve(now, 1000), now + Duration::from_secs(1) - MAX_BURST_CREDIT);
     }
 }

@@ -24,7 +24,7 @@ struct Port(u16);
 
 /// Responds with a description of the request. After an upgrade, echoes what the client sends.
 async fn app(http: HttpRequest, body: web::Payload) -> HttpResponse {
-    match Upgrade::asked(&http) {
+    match Upgrade::requested(&http) {
         Some(upgrade) => HttpResponse::SwitchingProtocols().upgrade(upgrade.name()).streaming(body),
         None => {
             let port = http.conn_data::<Port>().map_or(0, |port| port.0);
@@ -55,7 +55,7 @@ fn with_server(test: impl AsyncFnOnce(u16)) {
         .unwrap();
         let handle = server.handle();
         actix_web::rt::spawn(server);
-        timeout(TIMEOUT, test(port)).await.expect("the test takes too long");
+        timeout(TIMEOUT, test(port)).await.expect("the test timed out");
         handle.stop(false).await;
     });
 }
@@ -67,7 +67,7 @@ async fn connect(port: u16) -> TlsStream<TcpStream> {
 }
 
 /// Reads up to this text.
-async fn until(stream: &mut TlsStream<TcpStream>, end: &str) -> String {
+async fn read_until(stream: &mut TlsStream<TcpStream>, end: &str) -> String {
     let mut read = Vec::new();
     while !read.ends_with(end.as_bytes()) {
         read.push(stream.read_u8().await.unwrap());
@@ -83,7 +83,7 @@ fn upgrades_to_the_requested_protocol() {
             let head =
                 format!("{method} /exec HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: {protocol}\r\n\r\n");
             client.write_all(head.as_bytes()).await.unwrap();
-            let response = until(&mut client, "\r\n\r\n").await;
+            let response = read_until(&mut client, "\r\n\r\n").await;
             assert!(response.starts_with("HTTP/1.1 101 "), "{response}");
             assert!(response.contains(&format!("\r\nupgrade: {protocol}\r\n")), "{response}");
             // Larger than any buffer on the way, and not valid HTTP.
@@ -94,9 +94,9 @@ fn upgrades_to_the_requested_protocol() {
                 writer.write_all(&sent).await.unwrap();
                 writer.flush().await.unwrap();
             };
-            let ((), came) = tokio::join!(write, reader.read_exact(&mut read));
-            came.unwrap();
-            assert!(read == sent, "{protocol}: something else came back");
+            let ((), result) = tokio::join!(write, reader.read_exact(&mut read));
+            result.unwrap();
+            assert!(read == sent, "{protocol}: the echo differs from the input");
         }
     });
 }
@@ -105,10 +105,10 @@ fn upgrades_to_the_requested_protocol() {
 fn serves_sequential_requests_on_one_connection() {
     with_server(async |port| {
         let mut client = connect(port).await;
-        let own = client.get_ref().0.local_addr().unwrap().port();
+        let client_port = client.get_ref().0.local_addr().unwrap().port();
         for path in ["/a", "/b"] {
             client.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).await.unwrap();
-            let response = until(&mut client, &format!("GET {path} {own}")).await;
+            let response = read_until(&mut client, &format!("GET {path} {client_port}")).await;
             assert!(response.starts_with("HTTP/1.1 200 "), "{response}");
         }
     });
@@ -123,7 +123,7 @@ fn idle_connections_do_not_block_others() {
         }
         let mut client = connect(port).await;
         client.write_all(b"GET /a HTTP/1.1\r\nHost: a\r\n\r\n").await.unwrap();
-        assert!(until(&mut client, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
+        assert!(read_until(&mut client, "\r\n\r\n").await.starts_with("HTTP/1.1 200 "));
         // None of them had to be dropped to make room.
         assert_eq!(idle[0].try_read(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
     });

@@ -1,7 +1,7 @@
-//! Checks the codec against recorded pairs of JSON and protobuf, in both directions. `pairs DIRECTORY` prints `NAME/write`
-//! if the JSON encodes to the recorded bytes, and `NAME/read` if the bytes decode to the recorded JSON. `cargo xtask
-//! golden` runs it.
-#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command line tool speaks to its user")]
+//! Checks the codec against recorded pairs of JSON and protobuf, in both directions. `pairs DIRECTORY` prints
+//! `NAME/write` if the JSON encodes to the recorded bytes, and `NAME/read` if the bytes decode to the recorded JSON.
+//! `cargo xtask golden` runs it.
+#![allow(clippy::print_stdout, clippy::print_stderr, reason = "a command-line tool prints its results")]
 
 use std::error::Error;
 use std::path::Path;
@@ -46,38 +46,38 @@ fn check_pair(name: &str, json: Value, message: &[u8]) {
         return;
     };
     let text = json.to_string();
-    let written = protobuf::body(api_version, kind, |writer| {
+    let encoded = protobuf::body(api_version, kind, |writer| {
         writer.message(schema, ty, &mut serde_json::Deserializer::from_str(&text));
     });
-    report(name, "write", written == message, || first_difference(&written, message));
-    let read = read(schema, ty, message);
-    let wanted = normal(schema, ty, json);
-    report(name, "read", read.is_some() && read == wanted, || format!("{read:?}\n  and not {wanted:?}"));
+    report(name, "write", encoded == message, || first_difference(&encoded, message));
+    let decoded = decode(schema, ty, message);
+    let expected = normalized(schema, ty, json);
+    report(name, "read", decoded.is_some() && decoded == expected, || format!("{decoded:?}\n  expected {expected:?}"));
 }
 
-fn report(name: &str, direction: &str, matches: bool, why: impl FnOnce() -> String) {
+fn report(name: &str, direction: &str, matches: bool, describe_mismatch: impl FnOnce() -> String) {
     if matches {
         println!("{name}/{direction}");
     } else {
-        eprintln!("{name}/{direction}: {}", why());
+        eprintln!("{name}/{direction}: {}", describe_mismatch());
     }
 }
 
-fn first_difference(ours: &[u8], wanted: &[u8]) -> String {
-    let at = ours.iter().zip(wanted).take_while(|(a, b)| a == b).count();
-    let near = |bytes: &[u8]| bytes[at.min(bytes.len())..bytes.len().min(at + 24)].escape_ascii().to_string();
-    format!("at byte {at}: {}\n  and not {}", near(ours), near(wanted))
+fn first_difference(actual: &[u8], expected: &[u8]) -> String {
+    let at = actual.iter().zip(expected).take_while(|(a, b)| a == b).count();
+    let excerpt = |bytes: &[u8]| bytes[at.min(bytes.len())..bytes.len().min(at + 24)].escape_ascii().to_string();
+    format!("at byte {at}: {}\n  expected {}", excerpt(actual), excerpt(expected))
 }
 
 /// Decodes a message's object, with the type that the envelope names.
-fn read(schema: &Schema, ty: TypeId, message: &[u8]) -> Option<Value> {
-    let opened = protobuf::open(message).ok()?;
-    let mut value = protobuf::decode(schema, ty, opened.raw).ok()?;
-    value["apiVersion"] = opened.api_version.into();
-    value["kind"] = opened.kind.into();
-    normal(schema, ty, value)
+fn decode(schema: &Schema, ty: TypeId, message: &[u8]) -> Option<Value> {
+    let envelope = protobuf::decode_envelope(message).ok()?;
+    let mut value = protobuf::decode(schema, ty, envelope.raw).ok()?;
+    value["apiVersion"] = envelope.api_version.into();
+    value["kind"] = envelope.kind.into();
+    normalized(schema, ty, value)
 }
 
-fn normal(schema: &Schema, ty: TypeId, value: Value) -> Option<Value> {
+fn normalized(schema: &Schema, ty: TypeId, value: Value) -> Option<Value> {
     normalise(schema, ty, value, Strictness::Ignore).ok().map(|(value, _)| value)
 }

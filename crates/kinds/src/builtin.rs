@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_understood_and_no_kind_is_without_a_type() {
+    fn every_kind_has_a_schema_type() {
         let schema = Arc::new(schema().unwrap());
         let missing: Vec<usize> =
             definitions().into_iter().enumerate().filter_map(|(i, d)| d.bind(&schema).is_none().then_some(i)).collect();

@@ -32,10 +32,10 @@ pub(crate) fn text(obj: &Value, path: &str) -> Value {
     Value::from(str(obj, path))
 }
 
-/// A cell with the string at a path, or `otherwise` if there is none.
-pub(crate) fn text_or(obj: &Value, path: &str, otherwise: &str) -> Value {
+/// A cell with the string at a path, or `fallback` if there is none.
+pub(crate) fn text_or(obj: &Value, path: &str, fallback: &str) -> Value {
     let text = str(obj, path);
-    Value::from(if text.is_empty() { otherwise } else { text })
+    Value::from(if text.is_empty() { fallback } else { text })
 }
 
 /// A cell with the number at a path.
@@ -44,8 +44,8 @@ pub(crate) fn number(obj: &Value, path: &str) -> Value {
 }
 
 /// A cell with the boolean at a path.
-pub(crate) fn truth(obj: &Value, path: &str, otherwise: bool) -> Value {
-    Value::from(at(obj, path).as_bool().unwrap_or(otherwise))
+pub(crate) fn boolean(obj: &Value, path: &str, fallback: bool) -> Value {
+    Value::from(at(obj, path).as_bool().unwrap_or(fallback))
 }
 
 /// A cell with the number of items or keys at a path.
@@ -65,29 +65,29 @@ pub(crate) fn age(obj: &Value, now: Timestamp) -> Value {
 /// The time elapsed since `time`.
 pub(crate) fn since(time: &Value, now: Timestamp) -> String {
     match time.as_str().and_then(|t| t.parse::<Timestamp>().ok()) {
-        Some(then) => human(now.as_second() - then.as_second()),
+        Some(then) => human_duration(now.as_second() - then.as_second()),
         None => "<unknown>".to_owned(),
     }
 }
 
 /// A human-readable duration in at most two units.
-pub(crate) fn human(seconds: i64) -> String {
+pub(crate) fn human_duration(seconds: i64) -> String {
     let (minutes, hours) = (seconds / 60, seconds / 3600);
     let days = hours / 24;
-    let two = |whole: i64, unit: &str, rest: i64, small: &str| {
-        if rest == 0 { format!("{whole}{unit}") } else { format!("{whole}{unit}{rest}{small}") }
+    let two_units = |major: i64, unit: &str, minor: i64, minor_unit: &str| {
+        if minor == 0 { format!("{major}{unit}") } else { format!("{major}{unit}{minor}{minor_unit}") }
     };
     match seconds {
         s if s < -1 => "<invalid>".to_owned(),
         s if s < 0 => "0s".to_owned(),
         s if s < 120 => format!("{s}s"),
-        _ if minutes < 10 => two(minutes, "m", seconds % 60, "s"),
+        _ if minutes < 10 => two_units(minutes, "m", seconds % 60, "s"),
         _ if minutes < 180 => format!("{minutes}m"),
-        _ if hours < 8 => two(hours, "h", minutes % 60, "m"),
+        _ if hours < 8 => two_units(hours, "h", minutes % 60, "m"),
         _ if hours < 48 => format!("{hours}h"),
-        _ if hours < 192 => two(days, "d", hours % 24, "h"),
+        _ if hours < 192 => two_units(days, "d", hours % 24, "h"),
         _ if days < 365 * 2 => format!("{days}d"),
-        _ if days < 365 * 8 => two(days / 365, "y", days % 365, "d"),
+        _ if days < 365 * 8 => two_units(days / 365, "y", days % 365, "d"),
         _ => format!("{}y", days / 365),
     }
 }
@@ -115,25 +115,25 @@ pub(crate) fn selector(obj: &Value, path: &str) -> Value {
 }
 
 /// A cell with one string field of each container.
-fn of_containers(obj: &Value, path: &str, key: &str) -> Value {
+fn container_field(obj: &Value, path: &str, key: &str) -> Value {
     let texts: Vec<&str> = list(obj, path).iter().map(|c| c[key].as_str().unwrap_or_default()).collect();
     Value::from(texts.join(","))
 }
 
 /// A cell with the names of containers.
 pub(crate) fn names(obj: &Value, path: &str) -> Value {
-    of_containers(obj, path, "name")
+    container_field(obj, path, "name")
 }
 
 /// A cell with the images of containers.
 pub(crate) fn images(obj: &Value, path: &str) -> Value {
-    of_containers(obj, path, "image")
+    container_field(obj, path, "image")
 }
 
 /// At most `max` strings, followed by a count of the rest.
-pub(crate) fn first(texts: &[String], max: usize, none: &str) -> String {
+pub(crate) fn truncated_list(texts: &[String], max: usize, placeholder: &str) -> String {
     match texts.len() {
-        0 => none.to_owned(),
+        0 => placeholder.to_owned(),
         n if n > max => format!("{} + {} more...", texts[..max].join(","), n - max),
         _ => texts.join(","),
     }
@@ -141,10 +141,11 @@ pub(crate) fn first(texts: &[String], max: usize, none: &str) -> String {
 
 /// Access modes in their short forms.
 pub(crate) fn access_modes(obj: &Value, path: &str) -> Value {
-    let given: Vec<&str> = list(obj, path).iter().filter_map(Value::as_str).collect();
-    let known =
+    let modes: Vec<&str> = list(obj, path).iter().filter_map(Value::as_str).collect();
+    let abbreviations =
         [("ReadWriteOnce", "RWO"), ("ReadOnlyMany", "ROX"), ("ReadWriteMany", "RWX"), ("ReadWriteOncePod", "RWOP")];
-    let short: Vec<&str> = known.iter().filter(|(long, _)| given.contains(long)).map(|(_, short)| *short).collect();
+    let short: Vec<&str> =
+        abbreviations.iter().filter(|(long, _)| modes.contains(long)).map(|(_, short)| *short).collect();
     Value::from(short.join(","))
 }
 
@@ -159,14 +160,14 @@ mod tests {
 
     #[test]
     fn durations_are_human_readable() {
-        for (seconds, words) in
+        for (seconds, expected) in
             [(-5, "<invalid>"), (0, "0s"), (119, "119s"), (120, "2m"), (330, "5m30s"), (3600, "60m"), (10800, "3h")]
         {
-            assert_eq!(human(seconds), words);
+            assert_eq!(human_duration(seconds), expected);
         }
-        assert_eq!(human(3600 * 7 + 60 * 5), "7h5m");
-        assert_eq!(human(86400 * 3 + 3600 * 2), "3d2h");
-        assert_eq!(human(86400 * 400), "400d");
-        assert_eq!(human(86400 * 800), "2y70d");
+        assert_eq!(human_duration(3600 * 7 + 60 * 5), "7h5m");
+        assert_eq!(human_duration(86400 * 3 + 3600 * 2), "3d2h");
+        assert_eq!(human_duration(86400 * 400), "400d");
+        assert_eq!(human_duration(86400 * 800), "2y70d");
     }
 }

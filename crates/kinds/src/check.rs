@@ -22,7 +22,7 @@ pub(crate) struct Node<'a> {
 
 impl<'a> Node<'a> {
     /// The field `name` of an object.
-    pub(crate) fn of(obj: &'a Value, name: &str) -> Self {
+    pub(crate) fn field(obj: &'a Value, name: &str) -> Self {
         Self { value: obj.get(name).unwrap_or(&NULL), path: Path::new(name) }
     }
 
@@ -37,7 +37,7 @@ impl<'a> Node<'a> {
     }
 
     /// The field `key`, if it is set.
-    pub(crate) fn given(&self, key: &str) -> Option<Node<'a>> {
+    pub(crate) fn get_opt(&self, key: &str) -> Option<Node<'a>> {
         let value = self.value.get(key).filter(|value| !value.is_null())?;
         Some(Node { value, path: self.path.child(key) })
     }
@@ -49,7 +49,7 @@ impl<'a> Node<'a> {
 
     /// The items of the list `key`.
     pub(crate) fn list(&self, key: &str) -> Vec<Node<'a>> {
-        self.given(key).map(|list| list.items()).unwrap_or_default()
+        self.get_opt(key).map(|list| list.items()).unwrap_or_default()
     }
 
     /// The items of this list.
@@ -60,7 +60,7 @@ impl<'a> Node<'a> {
 
     /// The entries of the map `key`, sorted by key. Each has the path `key[entry]`.
     pub(crate) fn entries(&self, key: &str) -> Vec<(&'a str, Node<'a>)> {
-        let Some(node) = self.given(key) else { return Vec::new() };
+        let Some(node) = self.get_opt(key) else { return Vec::new() };
         let map = node.value.as_object();
         map.into_iter().flatten().map(|(k, value)| (k.as_str(), Node { value, path: node.path.key(k) })).collect()
     }
@@ -99,21 +99,21 @@ impl<'a> Node<'a> {
 
     /// The field must not be empty.
     pub(crate) fn required(&self, key: &str, errors: &mut ErrorList) -> bool {
-        self.required_as(key, "", errors)
+        self.required_with_detail(key, "", errors)
     }
 
-    /// The field must not be empty; `why` is the error detail.
-    pub(crate) fn required_as(&self, key: &str, why: &str, errors: &mut ErrorList) -> bool {
+    /// The field must not be empty; `detail` goes into the error.
+    pub(crate) fn required_with_detail(&self, key: &str, detail: &str, errors: &mut ErrorList) -> bool {
         let missing = self.is_empty(key);
         if missing {
-            errors.push(field::required(&self.path.child(key), why));
+            errors.push(field::required(&self.path.child(key), detail));
         }
         !missing
     }
 
     /// The field, if set, must be one of these.
     pub(crate) fn one_of(&self, key: &str, supported: &[&str], errors: &mut ErrorList) {
-        if let Some(node) = self.given(key)
+        if let Some(node) = self.get_opt(key)
             && !supported.contains(&node.text())
         {
             errors.push(field::not_supported(&node.path, &node.text(), supported));
@@ -121,7 +121,7 @@ impl<'a> Node<'a> {
     }
 
     /// The field must be set.
-    pub(crate) fn required_one_given(&self, key: &str, errors: &mut ErrorList) {
+    pub(crate) fn required_non_null(&self, key: &str, errors: &mut ErrorList) {
         if !self.has(key) {
             errors.push(field::required(&self.path.child(key), ""));
         }
@@ -143,13 +143,13 @@ impl<'a> Node<'a> {
     }
 
     /// The field's string must satisfy a naming rule.
-    pub(crate) fn named(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
+    pub(crate) fn check_name(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         let node = self.get(key);
-        node.is_named(rule, errors);
+        node.check_as_name(rule, errors);
     }
 
     /// This string must satisfy a naming rule.
-    pub(crate) fn is_named(&self, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
+    pub(crate) fn check_as_name(&self, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         let text = self.text();
         errors.extend(rule(text).into_iter().map(|m| field::invalid(&self.path, text, m)));
     }
@@ -157,7 +157,7 @@ impl<'a> Node<'a> {
     /// The field must be non-empty and satisfy a naming rule.
     pub(crate) fn required_name(&self, key: &str, rule: fn(&str) -> Vec<String>, errors: &mut ErrorList) {
         if self.required(key, errors) {
-            self.named(key, rule, errors);
+            self.check_name(key, rule, errors);
         }
     }
 
@@ -166,10 +166,10 @@ impl<'a> Node<'a> {
         csi_driver(self.str(key), &self.path.child(key), errors);
     }
 
-    /// The string must not be longer than `most` bytes.
-    pub(crate) fn max_bytes(&self, key: &str, most: usize, errors: &mut ErrorList) {
-        if self.str(key).len() > most {
-            errors.push(field::too_long(&self.path.child(key), most));
+    /// The string must not be longer than `max` bytes.
+    pub(crate) fn max_bytes(&self, key: &str, max: usize, errors: &mut ErrorList) {
+        if self.str(key).len() > max {
+            errors.push(field::too_long(&self.path.child(key), max));
         }
     }
 
@@ -181,7 +181,7 @@ impl<'a> Node<'a> {
     }
 
     /// The number, if set, must be within these bounds.
-    pub(crate) fn within(&self, key: &str, low: i64, high: i64, errors: &mut ErrorList) {
+    pub(crate) fn in_range(&self, key: &str, low: i64, high: i64, errors: &mut ErrorList) {
         if let Some(number) = self.opt_int(key).filter(|n| !(low..=high).contains(n)) {
             errors.push(field::invalid(&self.path.child(key), &number, names::range_error(low, high)));
         }
@@ -190,8 +190,8 @@ impl<'a> Node<'a> {
     /// The number must be a valid port.
     pub(crate) fn port_number(&self, key: &str, errors: &mut ErrorList) {
         let number = self.int(key);
-        let wrong = names::is_port_number(number).into_iter();
-        errors.extend(wrong.map(|why| field::invalid(&self.path.child(key), &number, why)));
+        let messages = names::is_port_number(number).into_iter();
+        errors.extend(messages.map(|detail| field::invalid(&self.path.child(key), &number, detail)));
     }
 
     /// The number, if set, must be a file mode.
@@ -206,16 +206,16 @@ impl<'a> Node<'a> {
     }
 
     /// The field must not be set.
-    pub(crate) fn forbidden(&self, key: &str, why: &str, errors: &mut ErrorList) {
+    pub(crate) fn forbidden(&self, key: &str, detail: &str, errors: &mut ErrorList) {
         if self.has(key) {
-            errors.push(field::forbidden(&self.path.child(key), why));
+            errors.push(field::forbidden(&self.path.child(key), detail));
         }
     }
 
     /// Reports the field as invalid.
-    pub(crate) fn invalid(&self, key: &str, why: impl Into<String>, errors: &mut ErrorList) {
+    pub(crate) fn invalid(&self, key: &str, detail: impl Into<String>, errors: &mut ErrorList) {
         let node = self.get(key);
-        errors.push(field::invalid(&node.path, node.value, why));
+        errors.push(field::invalid(&node.path, node.value, detail));
     }
 
     /// The label selector, if set, must be valid.
@@ -224,7 +224,7 @@ impl<'a> Node<'a> {
         errors.extend(validate_selector(node.value, Options::default(), &node.path));
     }
 
-    /// The quantity of the field, if there is one.
+    /// This value as a quantity, if it is one.
     pub(crate) fn quantity(&self) -> Option<Quantity> {
         self.value.as_str().and_then(|t| Quantity::parse(t).ok())
     }
@@ -232,12 +232,12 @@ impl<'a> Node<'a> {
 
 /// The name must be a valid CSI driver name.
 pub(crate) fn csi_driver(name: &str, at: &Path, errors: &mut ErrorList) {
-    const MAX_DRIVER_NAME: usize = 63;
+    const MAX_DRIVER_NAME_LEN: usize = 63;
     if name.is_empty() {
         return errors.push(field::required(at, ""));
     }
-    if name.len() > MAX_DRIVER_NAME {
-        errors.push(field::too_long(at, MAX_DRIVER_NAME));
+    if name.len() > MAX_DRIVER_NAME_LEN {
+        errors.push(field::too_long(at, MAX_DRIVER_NAME_LEN));
     }
     errors.extend(names::is_dns1123_subdomain(&name.to_lowercase()).into_iter().map(|m| field::invalid(at, name, m)));
 }
@@ -251,37 +251,38 @@ pub(crate) const IMMUTABLE: &str = "field is immutable";
 
 /// The field must be unchanged.
 pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
-    let (is, was) = (new.get(key), old.get(key));
-    if is.value != was.value {
-        errors.push(field::invalid(&is.path, is.value, IMMUTABLE));
+    let (new_field, old_field) = (new.get(key), old.get(key));
+    if new_field.value != old_field.value {
+        errors.push(field::invalid(&new_field.path, new_field.value, IMMUTABLE));
     }
 }
 
-/// The same for a field of type `ty`, which is printed like upstream's internal structs.
-pub(crate) fn immutable_whole(new: &Node<'_>, old: &Node<'_>, key: &str, ty: &str, errors: &mut ErrorList) {
-    let (is, was) = (new.get(key), old.get(key));
-    if !alike(is.value, was.value) {
-        errors.push(field::invalid(&is.path, is.value, IMMUTABLE).showing(internal::shown(ty, is.value)));
+/// Like [`immutable`], for a field of type `ty`, which is printed like upstream's internal structs.
+pub(crate) fn immutable_struct(new: &Node<'_>, old: &Node<'_>, key: &str, ty: &str, errors: &mut ErrorList) {
+    let (new_field, old_field) = (new.get(key), old.get(key));
+    if !semantic_eq(new_field.value, old_field.value) {
+        errors.push(
+            field::invalid(&new_field.path, new_field.value, IMMUTABLE)
+                .with_formatted_value(internal::format(ty, new_field.value)),
+        );
     }
 }
 
 /// Whether two values are equal by upstream's rules: an empty list equals an absent one, but an empty struct does not.
-pub(crate) fn alike(one: &Value, other: &Value) -> bool {
-    match (one, other) {
-        (Value::Object(one), Value::Object(other)) => {
-            one.iter().all(|(key, value)| alike(value, other.get(key).unwrap_or(&NULL)))
-                && other.iter().all(|(key, value)| one.contains_key(key) || alike(&NULL, value))
+pub(crate) fn semantic_eq(a: &Value, b: &Value) -> bool {
+    match (a, b) {
+        (Value::Object(a), Value::Object(b)) => {
+            a.iter().all(|(key, value)| semantic_eq(value, b.get(key).unwrap_or(&NULL)))
+                && b.iter().all(|(key, value)| a.contains_key(key) || semantic_eq(&NULL, value))
         }
-        (Value::Array(one), Value::Array(other)) => {
-            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| alike(one, other))
-        }
+        (Value::Array(a), Value::Array(b)) => a.len() == b.len() && a.iter().zip(b).all(|(a, b)| semantic_eq(a, b)),
         (Value::Null, Value::Array(list)) | (Value::Array(list), Value::Null) => list.is_empty(),
-        _ => one == other,
+        _ => a == b,
     }
 }
 
 /// An object as Go encodes it, in field order.
-pub(crate) fn in_order<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {
+pub(crate) fn go_json_object<'a>(fields: impl IntoIterator<Item = (&'a str, String)>) -> String {
     let fields: Vec<String> = fields.into_iter().map(|(key, text)| format!("\"{key}\":{text}")).collect();
     format!("{{{}}}", fields.join(","))
 }

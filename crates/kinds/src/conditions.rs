@@ -7,8 +7,8 @@ use trireme_machinery::names;
 
 use crate::check::Node;
 
-const MAX_REASON: usize = 1024;
-const MAX_MESSAGE: usize = 32 * 1024;
+const MAX_REASON_BYTES: usize = 1024;
+const MAX_MESSAGE_BYTES: usize = 32 * 1024;
 
 /// Checks the `conditions` of a status.
 pub(crate) fn validate(status: &Node<'_>, errors: &mut ErrorList) {
@@ -17,17 +17,17 @@ pub(crate) fn validate(status: &Node<'_>, errors: &mut ErrorList) {
         if !seen.insert(condition.str("type")) {
             errors.push(field::duplicate(&condition.path, condition.str("type")));
         }
-        if condition.required_as("type", "is required", errors) {
-            condition.named("type", names::is_qualified_name, errors);
+        if condition.required_with_detail("type", "is required", errors) {
+            condition.check_name("type", names::is_qualified_name, errors);
         }
         condition.required_one_of("status", &["False", "True", "Unknown"], errors);
         if condition.int("observedGeneration") < 0 {
             condition.invalid("observedGeneration", "must be greater than or equal to zero", errors);
         }
-        condition.required_one_given("lastTransitionTime", errors);
+        condition.required_non_null("lastTransitionTime", errors);
         condition.required_name("reason", is_reason, errors);
-        condition.max_bytes("reason", MAX_REASON, errors);
-        condition.max_bytes("message", MAX_MESSAGE, errors);
+        condition.max_bytes("reason", MAX_REASON_BYTES, errors);
+        condition.max_bytes("message", MAX_MESSAGE_BYTES, errors);
     }
 }
 

@@ -4,13 +4,13 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use crate::check::{IMMUTABLE, Node, alike};
+use crate::check::{IMMUTABLE, Node, semantic_eq};
 
-const MAX_DRIVER: usize = 63;
+const MAX_DRIVER_LEN: usize = 63;
 
 /// The field must be unchanged. Its value is not shown.
 pub(crate) fn immutable(new: &Node<'_>, old: &Node<'_>, key: &str, errors: &mut ErrorList) {
-    if !alike(&new.value[key], &old.value[key]) {
+    if !semantic_eq(&new.value[key], &old.value[key]) {
         errors.push(field::invalid(&new.path.child(key), &(), IMMUTABLE));
     }
 }
@@ -21,26 +21,30 @@ pub(crate) fn driver(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
         return;
     }
     let name = parent.str(key);
-    if name.chars().count() > MAX_DRIVER {
-        let detail = format!("may not be more than {MAX_DRIVER} characters");
-        errors.push(field::Error { detail, ..field::too_long(&parent.path.child(key), MAX_DRIVER) });
+    if name.chars().count() > MAX_DRIVER_LEN {
+        let detail = format!("may not be more than {MAX_DRIVER_LEN} characters");
+        errors.push(field::Error { detail, ..field::too_long(&parent.path.child(key), MAX_DRIVER_LEN) });
     }
-    for why in names::is_long_name(&name.to_ascii_lowercase()) {
+    for message in names::is_long_name(&name.to_ascii_lowercase()) {
         let caseless =
-            why.replace("a lowercase", "an").replace("lower case ", "").replace("'example.com'", "'Example.com'");
+            message.replace("a lowercase", "an").replace("lower case ", "").replace("'example.com'", "'Example.com'");
         parent.invalid(key, caseless, errors);
     }
 }
 
 /// Exactly one of the `members` must be set.
 pub(crate) fn union(parent: &Node<'_>, members: &[&str], errors: &mut ErrorList) {
-    let given: Vec<&str> = members.iter().copied().filter(|member| parent.has(member)).collect();
-    let (shown, how) = match given.len() {
+    let present: Vec<&str> = members.iter().copied().filter(|member| parent.has(member)).collect();
+    let (bad_value, quantifier) = match present.len() {
         0 => (String::new(), "one"),
         1 => return,
-        _ => (format!("{{{}}}", given.join(", ")), "exactly one"),
+        _ => (format!("{{{}}}", present.join(", ")), "exactly one"),
     };
-    errors.push(field::invalid(&parent.path, &shown, format!("must specify {how} of: `{}`", members.join("`, `"))));
+    errors.push(field::invalid(
+        &parent.path,
+        &bad_value,
+        format!("must specify {quantifier} of: `{}`", members.join("`, `")),
+    ));
 }
 
 /// Validates an extended resource name such as `example.com/gpu`.
@@ -50,6 +54,6 @@ pub(crate) fn is_extended_resource(name: &str) -> Vec<String> {
         (name.contains("kubernetes.io/"), r#"must not have "kubernetes.io/" domain"#),
         (name.starts_with("requests."), r#"must not have "requests." prefix"#),
     ];
-    let broken = rules.into_iter().filter(|(is_broken, _)| *is_broken).map(|(_, why)| why.to_owned());
-    broken.chain(names::is_qualified_name(&format!("requests.{name}"))).collect()
+    let violations = rules.into_iter().filter(|(is_violated, _)| *is_violated).map(|(_, message)| message.to_owned());
+    violations.chain(names::is_qualified_name(&format!("requests.{name}"))).collect()
 }

@@ -13,31 +13,34 @@ impl Kind {
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     pub fn decode(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
         let decoded = match &self.custom {
-            Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Dropped),
+            Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Drop),
             None => normalise(&self.schema, self.ty, value, strictness),
         };
-        self.named(decoded)
+        self.with_type_meta(decoded)
     }
 
-    /// The same for the result of a strategic merge patch or an apply.
+    /// Like [`Self::decode`], for the result of a strategic merge patch or an apply.
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
     pub fn restore(&self, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
         let restored = match &self.custom {
-            Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Kept),
+            Some(custom) => custom.decode(&self.schema, value, strictness, Nulls::Keep),
             None => restore(&self.schema, self.ty, value, strictness),
         };
-        self.named(restored)
+        self.with_type_meta(restored)
     }
 
     #[allow(clippy::result_large_err, reason = "Status is the error of every API call")]
-    fn named(&self, decoded: Result<(Value, Vec<String>), DecodeError>) -> Result<(Value, Vec<String>), Status> {
-        let (mut obj, strict) = decoded.map_err(|error| self.cannot_be_handled(&error))?;
+    fn with_type_meta(
+        &self,
+        decoded: Result<(Value, Vec<String>), DecodeError>,
+    ) -> Result<(Value, Vec<String>), Status> {
+        let (mut obj, strict_errors) = decoded.map_err(|error| self.cannot_be_handled(&error))?;
         // The client may omit the type, since the request identifies it.
         if let Some(map) = obj.as_object_mut() {
             map.insert("apiVersion".to_owned(), self.api_version().into());
             map.insert("kind".to_owned(), self.kind.as_str().into());
         }
-        Ok((obj, strict))
+        Ok((obj, strict_errors))
     }
 
     /// The error for a body that cannot be decoded.
@@ -49,7 +52,17 @@ impl Kind {
     }
 
     /// The error for a body with unknown or duplicate fields under strict validation.
-    pub fn strict_refusal(&self, errors: &[String]) -> Status {
+    pub fn strict_decoding_error(&self, errors: &[String]) -> Status {
         self.cannot_be_handled(&DecodeError(format!("strict decoding error: {}", errors.join(", "))))
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Kind {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `strict_decoding_error`")]
+    pub fn strict_refusal(&self, errors: &[String]) -> Status {
+        self.strict_decoding_error(errors)
     }
 }

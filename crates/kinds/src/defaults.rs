@@ -7,14 +7,14 @@ use trireme_machinery::schema::zero::is_empty;
 pub(crate) type Object = Map<String, Value>;
 
 /// Sets a field that is absent.
-pub(crate) fn absent(obj: &mut Object, key: &str, value: impl Into<Value>) {
+pub(crate) fn set_if_absent(obj: &mut Object, key: &str, value: impl Into<Value>) {
     if obj.get(key).is_none_or(Value::is_null) {
         obj.insert(key.to_owned(), value.into());
     }
 }
 
 /// Sets a field that is absent or holds the zero value.
-pub(crate) fn empty(obj: &mut Object, key: &str, value: impl Into<Value>) {
+pub(crate) fn set_if_empty(obj: &mut Object, key: &str, value: impl Into<Value>) {
     if obj.get(key).is_none_or(is_empty) {
         obj.insert(key.to_owned(), value.into());
     }
@@ -32,7 +32,7 @@ pub(crate) fn object<'a>(obj: &'a mut Object, key: &str) -> Option<&'a mut Objec
 
 /// The object in a field, created if absent.
 pub(crate) fn ensure<'a>(obj: &'a mut Object, key: &str) -> Option<&'a mut Object> {
-    absent(obj, key, Object::new());
+    set_if_absent(obj, key, Object::new());
     object(obj, key)
 }
 

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use trireme_machinery::gvk::{GroupVersionKind, api_version};
 use trireme_machinery::schema::Schema;
 
-use crate::declared::{Check, CheckUpdate, Declared, Warn};
 use crate::disabled::Disabled;
 use crate::empties::EmptyFields;
+use crate::fn_hooks::{Check, CheckUpdate, FnHooks, Warn};
 use crate::hooks::{Hooks, NoHooks};
 use crate::rules::{NameRule, Propagation, Rules};
 use crate::strategy::Strategy;
@@ -24,8 +24,8 @@ pub(crate) const UPDATE_VERBS: [&str; 3] = ["get", "patch", "update"];
 pub(crate) struct Definition {
     kind: Kind,
     type_name: String,
-    /// The declared functions of a kind without [hooks](Definition::hooks).
-    declared: Option<Declared>,
+    /// The hook functions of a kind that does not set [`Definition::hooks`].
+    fn_hooks: Option<FnHooks>,
 }
 
 impl Definition {
@@ -33,7 +33,7 @@ impl Definition {
     pub(crate) fn new(group: &str, version: &str, kind: &str, plural: &str) -> Self {
         Self {
             type_name: type_name(group, version, kind),
-            declared: Some(Declared::NOTHING),
+            fn_hooks: Some(FnHooks::EMPTY),
             kind: Kind {
                 group: group.to_owned(),
                 version: version.to_owned(),
@@ -61,13 +61,13 @@ impl Definition {
     }
 
     /// Makes the kind cluster-scoped.
-    pub(crate) fn cluster(mut self) -> Self {
+    pub(crate) fn cluster_scoped(mut self) -> Self {
         self.kind.namespaced = false;
         self
     }
 
     /// Sets the short names.
-    pub(crate) fn short(mut self, names: &[&str]) -> Self {
+    pub(crate) fn short_names(mut self, names: &[&str]) -> Self {
         self.kind.short_names = owned(names);
         self
     }
@@ -94,18 +94,18 @@ impl Definition {
     pub(crate) fn status(mut self, strategy: Strategy) -> Self {
         self.kind.rules.empties_status = true;
         self.kind.rules.keeps_status = true;
-        self.updated_through("status", &UPDATE_VERBS, strategy.resets(&["spec"]))
+        self.update_subresource("status", &UPDATE_VERBS, strategy.resets(&["spec"]))
     }
 
     /// Serves a subresource that takes the whole object and changes a part of it.
-    pub(crate) fn updated_through(mut self, name: &'static str, verbs: &[&str], strategy: Strategy) -> Self {
+    pub(crate) fn update_subresource(mut self, name: &'static str, verbs: &[&str], strategy: Strategy) -> Self {
         self.kind.strategies.insert(name, strategy);
         let kind = GroupVersionKind::new("", "", &*self.kind.kind);
         self.subresource(name, kind, verbs)
     }
 
     /// Updates ignore changes to the spec.
-    pub(crate) fn keeps_spec(mut self) -> Self {
+    pub(crate) fn preserves_spec(mut self) -> Self {
         self.kind.rules.keeps_spec = true;
         self
     }
@@ -129,13 +129,13 @@ impl Definition {
     }
 
     /// Dependents are orphaned on delete by default.
-    pub(crate) fn orphans(mut self) -> Self {
+    pub(crate) fn orphans_by_default(mut self) -> Self {
         self.kind.rules.propagation = Propagation::Orphan;
         self
     }
 
     /// Allows any finalizer name.
-    pub(crate) fn free_finalizers(mut self) -> Self {
+    pub(crate) fn allow_any_finalizer(mut self) -> Self {
         self.kind.rules.standard_finalizers = false;
         self
     }
@@ -147,13 +147,13 @@ impl Definition {
     }
 
     /// The garbage collector ignores the kind.
-    pub(crate) fn not_collected(mut self) -> Self {
+    pub(crate) fn not_garbage_collected(mut self) -> Self {
         self.kind.rules.propagation = Propagation::Unsupported;
         self
     }
 
     /// An object's contents must be removed before the object is deleted.
-    pub(crate) fn terminates(mut self) -> Self {
+    pub(crate) fn has_terminating_phase(mut self) -> Self {
         self.kind.rules.terminates = true;
         self
     }
@@ -165,13 +165,13 @@ impl Definition {
     }
 
     /// The status tracks the usage that requests consume.
-    pub(crate) fn keeps_account(mut self) -> Self {
+    pub(crate) fn tracks_usage(mut self) -> Self {
         self.kind.rules.keeps_account = true;
         self
     }
 
     /// Sets the naming rule. The default is DNS subdomains.
-    pub(crate) fn names(mut self, rule: NameRule) -> Self {
+    pub(crate) fn name_rule(mut self, rule: NameRule) -> Self {
         self.kind.rules.names = rule;
         self
     }
@@ -187,7 +187,7 @@ impl Definition {
     }
 
     /// Serves a subresource that takes a kind of the same group.
-    pub(crate) fn serves(self, name: &str, kind: &str, verbs: &[&str]) -> Self {
+    pub(crate) fn group_subresource(self, name: &str, kind: &str, verbs: &[&str]) -> Self {
         self.subresource(name, GroupVersionKind::new("", "", kind), verbs)
     }
 
@@ -199,7 +199,7 @@ impl Definition {
     }
 
     /// Restricts the kind to these verbs.
-    pub(crate) fn only(mut self, verbs: &[&str]) -> Self {
+    pub(crate) fn only_verbs(mut self, verbs: &[&str]) -> Self {
         self.kind.verbs = owned(verbs);
         self
     }
@@ -224,38 +224,38 @@ impl Definition {
 
     /// What `kubectl get` shows.
     pub(crate) fn table(self, columns: &'static [TableColumn]) -> Self {
-        self.declare(|rules| rules.table = columns)
+        self.with_fn_hooks(|hooks| hooks.table = columns)
     }
 
     /// Sets the validator.
     pub(crate) fn check(self, check: Check) -> Self {
-        self.declare(|rules| rules.check = Some(check))
+        self.with_fn_hooks(|hooks| hooks.check = Some(check))
     }
 
     /// Sets the validator for updates, if it differs from that for creates.
     pub(crate) fn check_update(self, check: CheckUpdate) -> Self {
-        self.declare(|rules| rules.check_update = Some(check))
+        self.with_fn_hooks(|hooks| hooks.check_update = Some(check))
     }
 
     /// Sets the warnings for writes.
     pub(crate) fn warn(self, warn: Warn) -> Self {
-        self.declare(|rules| rules.warn = Some(warn))
+        self.with_fn_hooks(|hooks| hooks.warn = Some(warn))
     }
 
     /// Sets the warnings for creates.
     pub(crate) fn warn_on_create(self, warn: Warn) -> Self {
-        self.declare(|rules| rules.warn_on_create = Some(warn))
+        self.with_fn_hooks(|hooks| hooks.warn_on_create = Some(warn))
     }
 
-    fn declare(mut self, change: impl FnOnce(&mut Declared)) -> Self {
-        change(self.declared.get_or_insert(Declared::NOTHING));
+    fn with_fn_hooks(mut self, change: impl FnOnce(&mut FnHooks)) -> Self {
+        change(self.fn_hooks.get_or_insert(FnHooks::EMPTY));
         self
     }
 
     /// Sets all hooks, for a kind that needs more than a table and validators.
     pub(crate) fn hooks(mut self, hooks: impl Hooks + 'static) -> Self {
         self.kind.hooks = Arc::new(hooks);
-        self.declared = None;
+        self.fn_hooks = None;
         self
     }
 
@@ -263,8 +263,8 @@ impl Definition {
     pub(crate) fn bind(mut self, schema: &Arc<Schema>) -> Option<Kind> {
         self.kind.ty = schema.find(&self.type_name)?;
         self.kind.schema = schema.clone();
-        if let Some(rules) = self.declared {
-            self.kind.hooks = Arc::new(rules);
+        if let Some(hooks) = self.fn_hooks {
+            self.kind.hooks = Arc::new(hooks);
         }
         self.kind.rules.disabled = Disabled::find(schema, self.kind.ty);
         self.kind.rules.told = EmptyFields::find(schema, self.kind.ty);
@@ -274,8 +274,8 @@ impl Definition {
 
 /// The name under which a type is published.
 pub(crate) fn type_name(group: &str, version: &str, kind: &str) -> String {
-    let short = group.split('.').next().unwrap_or_default();
-    match short {
+    let prefix = group.split('.').next().unwrap_or_default();
+    match prefix {
         "" => format!("io.k8s.api.core.{version}.{kind}"),
         "apiextensions" => format!("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.{version}.{kind}"),
         "apiregistration" => format!("io.k8s.kube-aggregator.pkg.apis.apiregistration.{version}.{kind}"),

@@ -1,4 +1,5 @@
-//! Drops the fields of features that are disabled by default in Kubernetes 1.37, as upstream does before storing an object.
+//! Drops the fields of features that are disabled by default in Kubernetes 1.37, as upstream does before storing an
+//! object.
 
 use serde_json::{Map, Value};
 use trireme_machinery::schema::{Schema, TypeId};
@@ -7,7 +8,7 @@ use crate::field_paths::{self, FieldLocation, Fields, Step};
 
 const STOP_SIGNAL: &str = "stopSignal";
 
-/// Type and field.
+/// The disabled fields, by type.
 const FIELDS: &[Fields] = &[
     ("batch.v1.JobSpec", &["scheduling"]),
     ("coordination.v1.LeaseSpec", &["preferredHolder", "strategy"]),
@@ -54,24 +55,24 @@ impl Disabled {
 
     /// Drops the disabled fields from an object.
     pub(crate) fn drop_from(&self, obj: &mut Value) {
-        self.paths.iter().for_each(|path| drop(obj, path));
+        self.paths.iter().for_each(|path| drop_path(obj, path));
     }
 }
 
-fn drop(value: &mut Value, path: &[Step]) {
+fn drop_path(value: &mut Value, path: &[Step]) {
     match (path, value) {
         ([Step::Field(name)], Value::Object(map)) => _ = map.remove(&**name),
         ([Step::Field(name), rest @ ..], Value::Object(map)) => {
             let Some(value) = map.get_mut(&**name) else { return };
             let has_signal = value.get(STOP_SIGNAL).is_some();
-            drop(value, rest);
+            drop_path(value, rest);
             // Also drop a lifecycle that contained only a stop signal.
             if has_signal && value.as_object().is_some_and(Map::is_empty) {
                 map.remove(&**name);
             }
         }
-        ([Step::Each, rest @ ..], Value::Array(list)) => list.iter_mut().for_each(|v| drop(v, rest)),
-        ([Step::Each, rest @ ..], Value::Object(map)) => map.values_mut().for_each(|v| drop(v, rest)),
+        ([Step::Each, rest @ ..], Value::Array(list)) => list.iter_mut().for_each(|v| drop_path(v, rest)),
+        ([Step::Each, rest @ ..], Value::Object(map)) => map.values_mut().for_each(|v| drop_path(v, rest)),
         _ => {}
     }
 }

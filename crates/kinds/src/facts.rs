@@ -10,7 +10,6 @@
 //!
 //! A type line has the published name (without `io.k8s.api.`), the Go name, and flags: `atomic`, and `union=field` if
 //! only one of the other fields may be set, with `field` as the discriminator (`union` if there is none).
-//! `union=field` if only one of its other fields is given, which that field names (`union` if none does).
 //!
 //! A field line is name, protobuf number, [presence](trireme_machinery::schema::Presence), type and attributes.
 //! A type is `bool`, `int32`, …, `@name` for an object, `[]type` for a list, `{}type` for a map, `a|b` for one of two;
@@ -30,19 +29,19 @@ const PREFIX: &str = "io.k8s.api.";
 
 /// Parses the table.
 pub(crate) fn parse(text: &str) -> Result<SchemaBuilder, Error> {
-    let mut reader = Reader { builder: SchemaBuilder::default(), line: 0, scalars: HashMap::new() };
-    let heads: Vec<(usize, &str)> =
+    let mut reader = Reader { builder: SchemaBuilder::default(), line: 0, anonymous: HashMap::new() };
+    let headers: Vec<(usize, &str)> =
         text.lines().enumerate().filter(|(_, l)| !l.is_empty() && !l.starts_with([' ', '#'])).collect();
     // Register all names first, so that a field can refer to a later type.
-    let mut ids = Vec::with_capacity(heads.len());
-    for (line, head) in &heads {
+    let mut ids = Vec::with_capacity(headers.len());
+    for (line, header) in &headers {
         reader.line = line + 1;
-        let mut words = head.split(' ');
-        let (Some(name), Some(go)) = (words.next(), words.next()) else {
-            return Err(reader.error("a type has a name and a Go name"));
+        let mut tokens = header.split(' ');
+        let (Some(name), Some(go)) = (tokens.next(), tokens.next()) else {
+            return Err(reader.error("expected a type name and a Go name"));
         };
         let (mut atomic, mut union) = (false, None);
-        for flag in words {
+        for flag in tokens {
             match flag.split_once('=').unwrap_or((flag, "")) {
                 ("atomic", _) => atomic = true,
                 ("union", field) => union = Some(field),
@@ -76,7 +75,7 @@ struct Reader {
     builder: SchemaBuilder,
     line: usize,
     /// Anonymous types, each created once.
-    scalars: HashMap<(String, ListKind, bool), TypeId>,
+    anonymous: HashMap<(String, ListKind, bool), TypeId>,
 }
 
 impl Reader {
@@ -85,11 +84,11 @@ impl Reader {
     }
 
     fn field(&mut self, text: &str) -> Result<Field, Error> {
-        let mut words = text.split(' ');
+        let mut tokens = text.split(' ');
         let (Some(name), Some(number), Some(presence), Some(ty)) =
-            (words.next(), words.next(), words.next(), words.next())
+            (tokens.next(), tokens.next(), tokens.next(), tokens.next())
         else {
-            return Err(self.error("a field has a name, a number, a presence and a type"));
+            return Err(self.error("expected a field name, number, presence and type"));
         };
         let mut field = Field {
             name: name.into(),
@@ -108,13 +107,13 @@ impl Reader {
             atomic: None,
             patch_strategy: PatchStrategy::default(),
             patch_merge_key: None,
-            proto_number: number.parse().map_err(|_| self.error("not a number"))?,
+            proto_number: number.parse().map_err(|_| self.error("invalid protobuf field number"))?,
             embedded: "".into(),
             proto_embedded: Vec::new(),
         };
         let mut list = ListKind::Atomic;
-        for word in words {
-            match word.split_once('=').unwrap_or((word, "")) {
+        for token in tokens {
+            match token.split_once('=').unwrap_or((token, "")) {
                 ("required", _) => field.required = true,
                 ("atomic", _) => field.atomic = Some(true),
                 ("granular", _) => field.atomic = Some(false),
@@ -130,10 +129,11 @@ impl Reader {
                 }
                 ("enum", values) => field.enum_values = values.split(',').map(|v| v.replace('~', " ").into()).collect(),
                 ("default", json) => {
-                    let value: Value = serde_json::from_str(json).map_err(|_| self.error("a default is JSON"))?;
+                    let value: Value =
+                        serde_json::from_str(json).map_err(|_| self.error("default is not valid JSON"))?;
                     field.default = Some(Box::new(value));
                 }
-                _ => return Err(self.error("unknown word")),
+                _ => return Err(self.error("unknown attribute")),
             }
         }
         field.ty = self.ty(ty, list, field.atomic == Some(true))?;
@@ -145,7 +145,7 @@ impl Reader {
             return self.builder.schema().find(&full_name(name)).ok_or_else(|| self.error("unknown type"));
         }
         let key = (text.to_owned(), list, atomic);
-        if let Some(id) = self.scalars.get(&key) {
+        if let Some(id) = self.anonymous.get(&key) {
             return Ok(*id);
         }
         let (text, list, atomic) = (text, key.1.clone(), key.2);
@@ -153,29 +153,29 @@ impl Reader {
             Some((go, body)) if !text.starts_with(['[', '{']) || go.ends_with(']') => (Some(go), body),
             _ => (None, text),
         };
-        let (shape, named) = self.shape(body, list, atomic)?;
+        let (shape, derived) = self.shape(body, list, atomic)?;
         // A map with a named key type is named after its key and value types.
         let go = match go {
-            Some(go) if go.ends_with(']') => format!("{go}{}", named.trim_start_matches("map[string]")),
+            Some(go) if go.ends_with(']') => format!("{go}{}", derived.trim_start_matches("map[string]")),
             Some(go) => go.to_owned(),
-            None => named,
+            None => derived,
         };
         let id = self.builder.add(Type { name: "".into(), go: go.into(), shape, defaults: None });
-        self.scalars.insert(key, id);
+        self.anonymous.insert(key, id);
         Ok(id)
     }
 
     /// A shape and its Go name.
     fn shape(&mut self, text: &str, list: ListKind, atomic: bool) -> Result<(Shape, String), Error> {
         if let Some(item) = text.strip_prefix("[]") {
-            let of = self.ty(item, ListKind::Atomic, false)?;
-            let go = format!("[]{}", self.builder.schema().get(of).go);
-            return Ok((Shape::List { of, kind: list }, go));
+            let inner = self.ty(item, ListKind::Atomic, false)?;
+            let go = format!("[]{}", self.builder.schema().get(inner).go);
+            return Ok((Shape::List { of: inner, kind: list }, go));
         }
         if let Some(value) = text.strip_prefix("{}") {
-            let of = self.ty(value, ListKind::Atomic, false)?;
-            let go = format!("map[string]{}", self.builder.schema().get(of).go);
-            return Ok((Shape::Map { of, atomic }, go));
+            let inner = self.ty(value, ListKind::Atomic, false)?;
+            let go = format!("map[string]{}", self.builder.schema().get(inner).go);
+            return Ok((Shape::Map { of: inner, atomic }, go));
         }
         if text.contains('|') {
             let types = text.split('|').map(|t| self.ty(t, ListKind::Atomic, false)).collect::<Result<_, _>>()?;

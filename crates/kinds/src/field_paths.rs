@@ -20,9 +20,9 @@ pub(crate) type Fields = (&'static str, &'static [&'static str]);
 
 /// Finds these fields below a type, including nested occurrences.
 pub(crate) fn find(schema: &Schema, ty: TypeId, fields: &[Fields]) -> Vec<FieldLocation> {
-    let known = |(name, fields): &Fields| Some((schema.find(&facts::full_name(name))?, *fields));
-    let fields = fields.iter().filter_map(known).collect();
-    let mut search = Search { schema, fields, path: Vec::new(), open: Vec::new(), found: Vec::new() };
+    let resolve = |(name, fields): &Fields| Some((schema.find(&facts::full_name(name))?, *fields));
+    let fields = fields.iter().filter_map(resolve).collect();
+    let mut search = Search { schema, fields, path: Vec::new(), stack: Vec::new(), found: Vec::new() };
     search.visit(ty);
     search.found
 }
@@ -32,7 +32,7 @@ struct Search<'a> {
     fields: Vec<(TypeId, &'static [&'static str])>,
     /// The field names along the path; `None` means every item.
     path: Vec<Option<&'a str>>,
-    open: Vec<TypeId>,
+    stack: Vec<TypeId>,
     found: Vec<FieldLocation>,
 }
 
@@ -42,18 +42,18 @@ impl Search<'_> {
     fn visit(&mut self, ty: TypeId) {
         let schema = self.schema;
         match schema.shape(ty) {
-            Shape::Object(object) if !self.open.contains(&ty) => {
-                self.open.push(ty);
-                let wanted = self.fields.iter().find(|(owner, _)| *owner == ty).map(|(_, fields)| *fields);
-                let wanted = wanted.unwrap_or_default();
-                let places: Vec<FieldLocation> = wanted.iter().map(|field| self.place(field)).collect();
-                self.found.extend(places);
+            Shape::Object(object) if !self.stack.contains(&ty) => {
+                self.stack.push(ty);
+                let targets = self.fields.iter().find(|(owner, _)| *owner == ty).map(|(_, fields)| *fields);
+                let targets = targets.unwrap_or_default();
+                let paths: Vec<FieldLocation> = targets.iter().map(|field| self.path_to(field)).collect();
+                self.found.extend(paths);
                 for field in &object.fields {
                     self.path.push(Some(&*field.name));
                     self.visit(field.ty);
                     self.path.pop();
                 }
-                self.open.pop();
+                self.stack.pop();
             }
             Shape::List { of, .. } | Shape::Map { of, .. } => {
                 self.path.push(None);
@@ -65,9 +65,9 @@ impl Search<'_> {
     }
 
     /// The path of a field of the current type.
-    fn place(&self, field: &str) -> FieldLocation {
-        let above = self.path.iter().map(|step| step.map_or(Step::Each, |name| Step::Field(name.into())));
-        above.chain(field.split('.').map(|name| Step::Field(name.into()))).collect()
+    fn path_to(&self, field: &str) -> FieldLocation {
+        let parent = self.path.iter().map(|step| step.map_or(Step::Each, |name| Step::Field(name.into())));
+        parent.chain(field.split('.').map(|name| Step::Field(name.into()))).collect()
     }
 }
 
@@ -83,19 +83,22 @@ mod tests {
             Step::Field(name) => name.to_string(),
             Step::Each => "*".to_owned(),
         };
-        let places = find(&kind.schema, kind.ty, fields);
-        places.iter().map(|place| place.iter().map(step).collect::<Vec<_>>().join(".")).collect()
+        let paths = find(&kind.schema, kind.ty, fields);
+        paths.iter().map(|path| path.iter().map(step).collect::<Vec<_>>().join(".")).collect()
     }
 
     #[test]
-    fn a_field_is_found_wherever_its_type_is() {
+    fn finds_every_occurrence_of_a_field() {
         let pod = "spec.template.spec";
         assert_eq!(dotted_paths(&[("core.v1.PodSpec", &["resources.claims"])]), [format!("{pod}.resources.claims")]);
         let mut lists = dotted_paths(&[("core.v1.ResourceRequirements", &["claims"])]);
-        lists.retain(|place| place.contains("ontainers"));
+        lists.retain(|path| path.contains("ontainers"));
         lists.sort();
-        let of = |list: &str| format!("{pod}.{list}.*.resources.claims");
-        assert_eq!(lists, [of("containers"), of("ephemeralContainers"), of("initContainers")]);
+        let claims_path = |list: &str| format!("{pod}.{list}.*.resources.claims");
+        assert_eq!(
+            lists,
+            [claims_path("containers"), claims_path("ephemeralContainers"), claims_path("initContainers")]
+        );
         assert!(dotted_paths(&[("core.v1.ConfigMap", &["data"])]).is_empty());
     }
 }

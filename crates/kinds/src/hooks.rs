@@ -15,7 +15,7 @@ use crate::table::{self, Column, TableColumn};
 pub struct Requester {
     /// User name.
     pub name: String,
-    /// User id, empty if unknown.
+    /// User ID, empty if unknown.
     pub uid: String,
     /// Groups of the user.
     pub groups: Vec<String>,
@@ -41,7 +41,7 @@ impl Context<'_> {
     }
 }
 
-/// The behavior of a kind. Each default method does what most kinds do. `obj` is always decoded and settled (see
+/// The behavior of a kind. Each default method does what most kinds do. `obj` is always decoded and normalized (see
 /// `trireme_machinery::schema`), so absent and empty values are as Kubernetes would encode them. Only validation also
 /// sees the [`Empties`](crate::Empties) that a client sent.
 pub trait Hooks: fmt::Debug + Send + Sync {
@@ -101,7 +101,7 @@ pub trait Hooks: fmt::Debug + Send + Sync {
 
     /// The columns of a Table of this kind, with their cell functions.
     fn table(&self) -> &'static [TableColumn] {
-        table::PLAIN
+        table::DEFAULT_COLUMNS
     }
 
     /// The columns of a Table of this kind, as they are published.

@@ -10,15 +10,15 @@ use trireme_machinery::{diff, field, go};
 use crate::Registry;
 
 /// The name prefix of the types that are printed in their JSON form.
-const SHARED: &str = "io.k8s.apimachinery.";
+const APIMACHINERY_PREFIX: &str = "io.k8s.apimachinery.";
 
 /// The leading words of names that Go writes in capitals.
-const CAPITALS: [&str; 28] = [
+const ACRONYMS: [&str; 28] = [
     "api", "aws", "ca", "cel", "cidr", "csi", "dns", "fc", "fs", "gce", "gid", "gmsa", "grpc", "http", "ip", "iqn",
     "iscsi", "json", "nfs", "os", "pd", "qos", "rbd", "se", "ssl", "tcp", "tls", "ttl",
 ];
 /// Irregular names.
-const NAMES: [(&str, &str); 8] = [
+const IRREGULAR_NAMES: [(&str, &str); 8] = [
     ("cephfs", "CephFS"),
     ("cidrs", "CIDRs"),
     ("serviceAccount", "DeprecatedServiceAccount"),
@@ -30,7 +30,7 @@ const NAMES: [(&str, &str); 8] = [
 ];
 
 /// Names that are irregular only in some types: the type name prefix, the field and its Go name.
-const NAMES_IN: [(&str, &str, &str); 9] = [
+const IRREGULAR_NAMES_BY_TYPE: [(&str, &str, &str); 9] = [
     ("AzureDisk", "diskURI", "DataDiskURI"),
     ("Glusterfs", "endpoints", "EndpointsName"),
     ("ISCSI", "chapAuthDiscovery", "DiscoveryCHAPAuth"),
@@ -50,37 +50,39 @@ enum Tree {
 }
 
 /// Prints a value of a type (`core.v1.PodTemplateSpec`) on one line.
-pub(crate) fn shown(ty: &str, value: &Value) -> String {
+pub(crate) fn format(ty: &str, value: &Value) -> String {
     let mut out = String::new();
     tree(ty, value).write(None, &mut out);
     out
 }
 
 /// Reprints an error's value in this form if it is a struct within the object.
-pub(crate) fn show(schema: &Schema, ty: TypeId, object: &Value, error: &mut field::Error) {
+pub(crate) fn reformat_error(schema: &Schema, ty: TypeId, object: &Value, error: &mut field::Error) {
     let Some(bad @ (Value::Object(_) | Value::Array(_))) = &error.bad_value else { return };
     if error.shown.is_some() || !schema.get(ty).name.starts_with("io.k8s.api.") {
         return;
     }
-    let mut steps = error.field.split(['.', '[', ']']).filter(|step| !step.is_empty());
-    let found = steps.try_fold((ty, object), |(ty, value), step| match schema.shape(ty) {
-        Shape::Object(object) => Some((object.fields.iter().find(|field| &*field.name == step)?.ty, value.get(step)?)),
-        Shape::List { of, .. } => Some((*of, value.get(step.parse::<usize>().ok()?)?)),
-        Shape::Map { of, .. } => Some((*of, value.get(step)?)),
+    let mut segments = error.field.split(['.', '[', ']']).filter(|segment| !segment.is_empty());
+    let found = segments.try_fold((ty, object), |(ty, value), segment| match schema.shape(ty) {
+        Shape::Object(object) => {
+            Some((object.fields.iter().find(|field| &*field.name == segment)?.ty, value.get(segment)?))
+        }
+        Shape::List { of: new, .. } => Some((*new, value.get(segment.parse::<usize>().ok()?)?)),
+        Shape::Map { of: new, .. } => Some((*new, value.get(segment)?)),
         _ => None,
     });
     if let Some((ty, _)) = found.filter(|(_, value)| *value == bad) {
-        Tree::of(schema, ty, bad).write(None, error.shown.insert(String::new()));
+        Tree::new(schema, ty, bad).write(None, error.shown.insert(String::new()));
     }
 }
 
 /// The difference between two values of a type, in `diff -u` format.
-pub(crate) fn difference(ty: &str, old: &Value, new: &Value) -> String {
-    difference_without(ty, &[], old, new)
+pub(crate) fn unified_diff(ty: &str, old: &Value, new: &Value) -> String {
+    unified_diff_without(ty, &[], old, new)
 }
 
-/// The same, omitting these fields.
-pub(crate) fn difference_without(ty: &str, omitted: &[&str], old: &Value, new: &Value) -> String {
+/// Like [`unified_diff`], omitting these fields.
+pub(crate) fn unified_diff_without(ty: &str, omitted: &[&str], old: &Value, new: &Value) -> String {
     let lines = |value: &Value| {
         let (mut tree, mut out) = (tree(ty, value), String::new());
         if let Tree::Fields(fields) = &mut tree {
@@ -95,7 +97,7 @@ pub(crate) fn difference_without(ty: &str, omitted: &[&str], old: &Value, new: &
 fn tree(ty: &str, value: &Value) -> Tree {
     let schema = Registry::builtin().schema();
     match schema.find(&format!("io.k8s.api.{ty}")) {
-        Some(ty) => Tree::of(schema, ty, value),
+        Some(ty) => Tree::new(schema, ty, value),
         None => Tree::Leaf(go::json(value)),
     }
 }
@@ -103,17 +105,21 @@ fn tree(ty: &str, value: &Value) -> Tree {
 // === impl Tree ===
 
 impl Tree {
-    fn of(schema: &Schema, ty: TypeId, value: &Value) -> Self {
+    fn new(schema: &Schema, ty: TypeId, value: &Value) -> Self {
         match (schema.shape(ty), value) {
             (Shape::Object(object), Value::Object(map)) => {
-                let is_shared = schema.get(ty).name.starts_with(SHARED);
-                Self::Fields(if is_shared { given(schema, object, map) } else { all(schema, ty, object, map) })
+                let is_apimachinery = schema.get(ty).name.starts_with(APIMACHINERY_PREFIX);
+                Self::Fields(if is_apimachinery {
+                    present_fields(schema, object, map)
+                } else {
+                    all_fields(schema, ty, object, map)
+                })
             }
-            (Shape::List { of, .. }, Value::Array(items)) => {
-                Self::List(items.iter().map(|item| Self::of(schema, *of, item)).collect())
+            (Shape::List { of: new, .. }, Value::Array(items)) => {
+                Self::List(items.iter().map(|item| Self::new(schema, *new, item)).collect())
             }
-            (Shape::Map { of, .. }, Value::Object(map)) => {
-                Self::Fields(map.iter().map(|(key, value)| (key.clone(), Self::of(schema, *of, value))).collect())
+            (Shape::Map { of: new, .. }, Value::Object(map)) => {
+                Self::Fields(map.iter().map(|(key, value)| (key.clone(), Self::new(schema, *new, value))).collect())
             }
             _ => Self::Leaf(go::json(value)),
         }
@@ -121,79 +127,80 @@ impl Tree {
 
     /// Writes it as `json.Marshal` does, or on several lines indented by `depth` spaces.
     fn write(&self, depth: Option<usize>, out: &mut String) {
-        let inside = depth.map(|depth| depth + 1);
-        let line = |depth: Option<usize>, out: &mut String| {
+        let inner_depth = depth.map(|depth| depth + 1);
+        let newline = |depth: Option<usize>, out: &mut String| {
             if let Some(depth) = depth {
                 out.push('\n');
                 out.extend(std::iter::repeat_n(' ', depth));
             }
         };
-        let (ends, parts): (_, Vec<(Option<&str>, &Self)>) = match self {
+        let (brackets, parts): (_, Vec<(Option<&str>, &Self)>) = match self {
             Self::Leaf(text) => return out.push_str(text),
             Self::List(items) => (['[', ']'], items.iter().map(|item| (None, item)).collect()),
             Self::Fields(fields) => {
                 (['{', '}'], fields.iter().map(|(name, value)| (Some(name.as_str()), value)).collect())
             }
         };
-        out.push(ends[0]);
+        out.push(brackets[0]);
         for (index, (name, value)) in parts.iter().enumerate() {
             if index > 0 {
                 out.push(',');
             }
-            line(inside, out);
+            newline(inner_depth, out);
             if let Some(name) = name {
                 out.push_str(&go::json(&Value::from(*name)));
                 out.push_str(if depth.is_some() { ": " } else { ":" });
             }
-            value.write(inside, out);
+            value.write(inner_depth, out);
         }
         if !parts.is_empty() {
-            line(depth, out);
+            newline(depth, out);
         }
-        out.push(ends[1]);
+        out.push(brackets[1]);
     }
 }
 
 /// The fields that are set in an object.
-fn given(schema: &Schema, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
+fn present_fields(schema: &Schema, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
     let fields = object.fields.iter().filter_map(|field| Some((field, map.get(&*field.name)?)));
-    fields.map(|(field, value)| (field.name.to_string(), Tree::of(schema, field.ty, value))).collect()
+    fields.map(|(field, value)| (field.name.to_string(), Tree::new(schema, field.ty, value))).collect()
 }
 
 /// All fields of an object's type. Its metadata fields are inlined.
-fn all(schema: &Schema, ty: TypeId, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
+fn all_fields(schema: &Schema, ty: TypeId, object: &Object, map: &Map<String, Value>) -> Vec<(String, Tree)> {
     let mut fields = Vec::new();
     let owner = schema.get(ty).name.rsplit('.').next().unwrap_or_default();
-    let is_whole_object = object.fields.iter().any(|field| &*field.name == "metadata");
-    for field in
-        object.fields.iter().filter(|field| !(is_whole_object && matches!(&*field.name, "kind" | "apiVersion")))
-    {
+    let has_metadata = object.fields.iter().any(|field| &*field.name == "metadata");
+    for field in object.fields.iter().filter(|field| !(has_metadata && matches!(&*field.name, "kind" | "apiVersion"))) {
         let value = map.get(&*field.name);
         if let ("metadata", Shape::Object(metadata)) = (&*field.name, schema.shape(field.ty)) {
-            fields.extend(value.and_then(Value::as_object).into_iter().flat_map(|map| given(schema, metadata, map)));
+            fields.extend(
+                value.and_then(Value::as_object).into_iter().flat_map(|map| present_fields(schema, metadata, map)),
+            );
             continue;
         }
         let tree = match value {
-            Some(value) => Tree::of(schema, field.ty, value),
+            Some(value) => Tree::new(schema, field.ty, value),
             None if matches!(field.presence, Presence::OmitNil | Presence::Null | Presence::Given) => {
                 Tree::Leaf("null".to_owned())
             }
             // A struct held by value has its fields even if it was not set.
-            None => Tree::of(schema, field.ty, &zero::zero(schema, field.ty)),
+            None => Tree::new(schema, field.ty, &zero::zero(schema, field.ty)),
         };
-        let special = NAMES_IN.iter().find(|(prefix, json, _)| owner.starts_with(prefix) && *json == &*field.name);
-        fields.push((special.map_or_else(|| name(&field.name), |(.., name)| (*name).to_owned()), tree));
+        let special =
+            IRREGULAR_NAMES_BY_TYPE.iter().find(|(prefix, json, _)| owner.starts_with(prefix) && *json == &*field.name);
+        fields.push((special.map_or_else(|| go_name(&field.name), |(.., name)| (*name).to_owned()), tree));
     }
     fields
 }
 
 /// Go's name of a field.
-fn name(json: &str) -> String {
-    if let Some((_, name)) = NAMES.iter().find(|(known, _)| *known == json) {
+fn go_name(json: &str) -> String {
+    if let Some((_, name)) = IRREGULAR_NAMES.iter().find(|(key, _)| *key == json) {
         return (*name).to_owned();
     }
     let (first, rest) = json.split_at(json.find(|c: char| c.is_ascii_uppercase()).unwrap_or(json.len()));
-    if CAPITALS.contains(&first) {
+    if ACRONYMS.contains(&first) {
         return first.to_ascii_uppercase() + rest;
     }
     let mut letters = first.chars();
@@ -219,13 +226,13 @@ mod tests {
             ("httpGet", "HTTPGet"),
             ("setHostnameAsFQDN", "SetHostnameAsFQDN"),
         ] {
-            assert_eq!(name(json), go);
+            assert_eq!(go_name(json), go);
         }
     }
 
     /// As recorded from Kubernetes 1.37.2.
     #[test]
-    fn all_fields_are_shown_and_metadata_as_it_was_given() {
+    fn prints_all_fields_and_only_set_metadata() {
         let template = json!({"metadata": {"labels": {"a": "b"}}, "spec": {"devices": {"requests": [
             {"name": "r", "exactly": {"deviceClassName": "g-dc", "allocationMode": "ExactCount", "count": 1}},
         ]}}});
@@ -233,9 +240,9 @@ mod tests {
         let message = format!(
             r#"{{"labels":{{"a":"b"}},"Spec":{{"Devices":{{"Requests":[{request}],"Constraints":null,"Config":null}}}}}}"#
         );
-        assert_eq!(shown("resource.v1.ResourceClaimTemplateSpec", &template), message);
-        let none = r#"{"Spec":{"Devices":{"Requests":null,"Constraints":null,"Config":null}}}"#;
-        assert_eq!(shown("resource.v1.ResourceClaimTemplateSpec", &json!({"metadata": {}, "spec": {}})), none);
+        assert_eq!(format("resource.v1.ResourceClaimTemplateSpec", &template), message);
+        let empty = r#"{"Spec":{"Devices":{"Requests":null,"Constraints":null,"Config":null}}}"#;
+        assert_eq!(format("resource.v1.ResourceClaimTemplateSpec", &json!({"metadata": {}, "spec": {}})), empty);
     }
 
     /// As recorded from Kubernetes 1.37.2.
@@ -257,7 +264,7 @@ mod tests {
    \"Limits\": null,
    \"Requests\": {
 ";
-        assert_eq!(difference("core.v1.PersistentVolumeClaimSpec", &old, &new), message);
+        assert_eq!(unified_diff("core.v1.PersistentVolumeClaimSpec", &old, &new), message);
         new = old.clone();
         new["dataSource"] = json!({"kind": "", "name": ""});
         new["dataSourceRef"] = json!({"kind": "", "name": ""});
@@ -282,6 +289,6 @@ mod tests {
   \"VolumeAttributesClassName\": null
  }
 ";
-        assert_eq!(difference("core.v1.PersistentVolumeClaimSpec", &old, &new), message);
+        assert_eq!(unified_diff("core.v1.PersistentVolumeClaimSpec", &old, &new), message);
     }
 }

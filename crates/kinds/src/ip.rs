@@ -1,7 +1,7 @@
 //! Validates IP addresses and CIDRs (upstream's `util/validation/ip.go`, with `StrictIPCIDRValidation`).
 //!
-//! Ambiguous forms (`010.0.0.1`, `::ffff:10.0.0.1`, `10.0.0.1/8`) used to be valid. They are rejected now, but an existing
-//! object may [keep](tolerate) them.
+//! Ambiguous forms (`010.0.0.1`, `::ffff:10.0.0.1`, `10.0.0.1/8`) used to be valid. They are rejected now, but an
+//! existing object may [keep](tolerate) them.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -13,10 +13,10 @@ use trireme_machinery::path::Path;
 
 use crate::check::Node;
 
-const ZEROS: &str = "must not have leading 0s";
+const LEADING_ZEROS: &str = "must not have leading 0s";
 const MAPPED: &str = "must not be an IPv4-mapped IPv6 address";
-const RANGE_ZEROS: &str = "must not have leading 0s in IP or prefix length";
-const RANGE_MAPPED: &str = "must not have an IPv4-mapped IPv6 address";
+const CIDR_LEADING_ZEROS: &str = "must not have leading 0s in IP or prefix length";
+const CIDR_MAPPED: &str = "must not have an IPv4-mapped IPv6 address";
 const HOST_BITS: &str = "must not have bits set beyond the prefix length";
 
 fn without_leading_zeros(text: &str) -> String {
@@ -38,7 +38,7 @@ pub(crate) fn parse(text: &str) -> Option<IpAddr> {
 }
 
 /// Parses a CIDR in any form that was ever valid.
-pub(crate) fn parse_range(text: &str) -> Option<(IpAddr, u8)> {
+pub(crate) fn parse_cidr(text: &str) -> Option<(IpAddr, u8)> {
     let (ip, bits) = cidr::parse(&without_leading_zeros(text))?;
     Some(if is_mapped(ip) && bits >= 96 { (ip.to_canonical(), bits - 96) } else { (ip, bits) })
 }
@@ -49,50 +49,52 @@ fn is_mapped(ip: IpAddr) -> bool {
 
 /// Validates an address.
 pub(crate) fn address(path: &Path, text: &str) -> ErrorList {
-    let why = match text.parse() {
+    let detail = match text.parse() {
         Ok(ip) if is_mapped(ip) => MAPPED,
         Ok(_) => return ErrorList::new(),
-        Err(_) if parse(text).is_some() => ZEROS,
+        Err(_) if parse(text).is_some() => LEADING_ZEROS,
         Err(_) => "must be a valid IP address, (e.g. 10.9.8.7 or 2001:db8::ffff)",
     };
-    vec![field::invalid(path, text, why)]
+    vec![field::invalid(path, text, detail)]
 }
 
 /// Validates a CIDR.
 pub(crate) fn range(path: &Path, text: &str) -> ErrorList {
-    let why = match cidr::parse(text) {
-        Some((ip, _)) if is_mapped(ip) => RANGE_MAPPED,
+    let detail = match cidr::parse(text) {
+        Some((ip, _)) if is_mapped(ip) => CIDR_MAPPED,
         Some((ip, bits)) if cidr::network(ip, bits) != ip => HOST_BITS,
         Some(_) => return ErrorList::new(),
-        None if parse_range(text).is_some() => RANGE_ZEROS,
+        None if parse_cidr(text).is_some() => CIDR_LEADING_ZEROS,
         None => "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:db8::/64)",
     };
-    vec![field::invalid(path, text, why)]
+    vec![field::invalid(path, text, detail)]
 }
 
 /// Validates an address in a field that accepts only canonical forms.
 pub(crate) fn canonical_address(path: &Path, text: &str) -> ErrorList {
-    or_not_canonical(address(path, text), path, text, parse(text).map(|ip| ip.to_string()))
+    require_canonical(address(path, text), path, text, parse(text).map(|ip| ip.to_string()))
 }
 
 /// Validates a CIDR in a field that accepts only canonical forms.
 pub(crate) fn canonical_range(path: &Path, text: &str) -> ErrorList {
-    or_not_canonical(range(path, text), path, text, parse_range(text).map(|(ip, bits)| format!("{ip}/{bits}")))
+    require_canonical(range(path, text), path, text, parse_cidr(text).map(|(ip, bits)| format!("{ip}/{bits}")))
 }
 
-fn or_not_canonical(errors: ErrorList, path: &Path, text: &str, canonical: Option<String>) -> ErrorList {
+fn require_canonical(errors: ErrorList, path: &Path, text: &str, canonical: Option<String>) -> ErrorList {
     match canonical.filter(|canonical| errors.is_empty() && canonical != text) {
         Some(canonical) => vec![field::invalid(path, text, format!("must be in canonical form ({canonical:?})"))],
         None => errors,
     }
 }
 
-/// Removes the errors about legacy forms that the old object already `had`.
-pub(crate) fn tolerate<'a>(had: impl IntoIterator<Item = &'a str>, errors: &mut ErrorList) {
-    let had: HashSet<&str> = had.into_iter().collect();
+/// Removes the errors about legacy forms that are among the old object's `existing` values.
+pub(crate) fn tolerate<'a>(existing: impl IntoIterator<Item = &'a str>, errors: &mut ErrorList) {
+    let existing: HashSet<&str> = existing.into_iter().collect();
     errors.retain(|error| {
-        let is_outdated = [ZEROS, MAPPED, RANGE_ZEROS, RANGE_MAPPED, HOST_BITS].contains(&error.detail.as_str());
-        !(is_outdated && error.bad_value.as_ref().and_then(Value::as_str).is_some_and(|text| had.contains(text)))
+        let is_legacy_form =
+            [LEADING_ZEROS, MAPPED, CIDR_LEADING_ZEROS, CIDR_MAPPED, HOST_BITS].contains(&error.detail.as_str());
+        !(is_legacy_form
+            && error.bad_value.as_ref().and_then(Value::as_str).is_some_and(|text| existing.contains(text)))
     });
 }
 
@@ -110,7 +112,7 @@ pub(crate) fn address_warning(node: &Node<'_>) -> Option<String> {
 /// Warns about a CIDR that is not in canonical form.
 pub(crate) fn range_warnings(node: &Node<'_>) -> Vec<String> {
     let (at, text, mut warnings) = (&node.path, node.text(), Vec::new());
-    let Some((ip, bits)) = parse_range(text) else { return warnings };
+    let Some((ip, bits)) = parse_cidr(text) else { return warnings };
     let network = cidr::network(ip, bits);
     let canonical = format!("{network}/{bits}");
     if network != ip {

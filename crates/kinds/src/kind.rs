@@ -139,23 +139,23 @@ impl Kind {
         }
     }
 
-    /// Sets all defaults of a decoded object and settles what they added.
+    /// Sets all defaults of a decoded object and normalizes what they added.
     pub fn default(&self, obj: &mut Value) {
-        if self.custom.as_ref().is_none_or(|custom| custom.may_default(obj)) {
+        if self.custom.as_ref().is_none_or(|custom| custom.can_default(obj)) {
             default::apply(&self.schema, self.ty, obj);
         }
         if self.custom.is_some() {
             crate::custom::numbers::canonicalize(obj);
         }
         self.hooks.default(obj);
-        zero::settle_all(&self.schema, self.ty, obj);
+        zero::normalize_keys_recursive(&self.schema, self.ty, obj);
     }
 
     /// Prepares a new object for creation: an empty status and generation 1.
     pub fn prepare_create(&self, obj: &mut Value, ctx: &Context<'_>) {
         self.rules.disabled.drop_from(obj);
         if self.rules.empties_status {
-            self.put_status(obj, None);
+            self.set_status(obj, None);
         }
         if self.rules.generation {
             meta::set_generation(obj, 1);
@@ -170,7 +170,7 @@ impl Kind {
             strategy::reset(new, old, &["spec"]);
         }
         if self.rules.keeps_status {
-            self.put_status(new, old.get("status"));
+            self.set_status(new, old.get("status"));
         }
         meta::set_generation(new, meta::generation(old));
         self.hooks.prepare_update(new, old, ctx);
@@ -182,9 +182,9 @@ impl Kind {
     /// Normalizes an object as a round trip through Kubernetes' store would, which shows in every response. Protobuf
     /// has no empty lists or maps, so they become `null` where Go's encoder writes them. Runs last, before the object
     /// is stored.
-    pub fn settle_stored(&self, obj: &mut Value) {
+    pub fn normalize_for_storage(&self, obj: &mut Value) {
         self.hooks.settle_stored(obj);
-        zero::settle_stored(&self.schema, self.ty, obj);
+        zero::normalize_stored(&self.schema, self.ty, obj);
     }
 
     /// Validates a new object.
@@ -204,9 +204,9 @@ impl Kind {
     /// Formats an object's errors as upstream reports them.
     fn format_errors(&self, obj: &Value, mut errors: ErrorList) -> ErrorList {
         if self.custom.is_none() {
-            errors.iter_mut().for_each(|error| internal::show(&self.schema, self.ty, obj, error));
+            errors.iter_mut().for_each(|error| internal::reformat_error(&self.schema, self.ty, obj, error));
         }
-        metadata::once(errors)
+        metadata::dedup_errors(errors)
     }
 
     /// The Invalid status for an object with these errors.
@@ -284,7 +284,7 @@ impl Kind {
     }
 
     /// Sets the status. With `None`, sets what Kubernetes encodes for an empty status.
-    fn put_status(&self, obj: &mut Value, status: Option<&Value>) {
+    fn set_status(&self, obj: &mut Value, status: Option<&Value>) {
         let Some(map) = obj.as_object_mut() else { return };
         match status {
             Some(status) if map.get("status") == Some(status) => {}
@@ -293,14 +293,24 @@ impl Kind {
             }
             None => {
                 map.remove("status");
-                settle_top(&self.schema, self.ty, map);
+                normalize_top_level(&self.schema, self.ty, map);
             }
         }
     }
 }
 
-fn settle_top(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
+fn normalize_top_level(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
     if matches!(schema.shape(ty), Shape::Object(_)) {
-        zero::settle(schema, ty, map);
+        zero::normalize_keys(schema, ty, map);
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Kind {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `normalize_for_storage`")]
+    pub fn settle_stored(&self, obj: &mut Value) {
+        self.normalize_for_storage(obj)
     }
 }

@@ -13,8 +13,8 @@ use crate::check::Node;
 
 /// The maximum total size of an object's annotations.
 pub(crate) const MAX_ANNOTATIONS_BYTES: usize = 256 * 1024;
-const MAX_FIELD_MANAGER: usize = 128;
-const MAX_SUBRESOURCE_NAME: usize = 256;
+const MAX_FIELD_MANAGER_LEN: usize = 128;
+const MAX_SUBRESOURCE_NAME_LEN: usize = 256;
 const IMMUTABLE: &str = "field is immutable";
 
 /// Validates the metadata of a new object, whose name has already been generated.
@@ -69,7 +69,7 @@ pub(crate) fn validate_with(
 }
 
 /// Validates a template's metadata, which may only have labels and annotations.
-pub(crate) fn of_template(metadata: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_template(metadata: &Node<'_>, errors: &mut ErrorList) {
     errors.extend(annotations(metadata.get("annotations").value, &metadata.path.child("annotations")));
     errors.extend(labels(metadata.get("labels").value, &metadata.path.child("labels")));
     for key in metadata.value.as_object().into_iter().flatten().map(|(key, _)| key.as_str()) {
@@ -88,14 +88,14 @@ pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorLis
     let mut errors = ErrorList::new();
 
     if !old["deletionTimestamp"].is_null() {
-        let had: Vec<&str> = strings(&old["finalizers"]);
-        let mut extra: Vec<&str> = strings(&new["finalizers"]).into_iter().filter(|f| !had.contains(f)).collect();
-        extra.sort_unstable();
-        extra.dedup();
-        if !extra.is_empty() {
-            let list = extra.iter().map(|f| format!("{f:?}")).collect::<Vec<_>>().join(", ");
-            let words = "no new finalizers can be added if the object is being deleted, found new finalizers";
-            errors.push(field::forbidden(&at.child("finalizers"), format!("{words} []string{{{list}}}")));
+        let existing: Vec<&str> = strings(&old["finalizers"]);
+        let mut added: Vec<&str> = strings(&new["finalizers"]).into_iter().filter(|f| !existing.contains(f)).collect();
+        added.sort_unstable();
+        added.dedup();
+        if !added.is_empty() {
+            let list = added.iter().map(|f| format!("{f:?}")).collect::<Vec<_>>().join(", ");
+            let detail = "no new finalizers can be added if the object is being deleted, found new finalizers";
+            errors.push(field::forbidden(&at.child("finalizers"), format!("{detail} []string{{{list}}}")));
         }
     }
     if new["resourceVersion"].as_str().unwrap_or_default().is_empty() {
@@ -108,12 +108,12 @@ pub(crate) fn validate_update(kind: &Kind, new: &Value, old: &Value) -> ErrorLis
     }
     for key in ["name", "namespace", "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds"] {
         if new[key] != old[key] {
-            let empty = if matches!(key, "name" | "namespace" | "uid") && new[key].is_null() {
+            let bad_value = if matches!(key, "name" | "namespace" | "uid") && new[key].is_null() {
                 Value::from("")
             } else {
                 new[key].clone()
             };
-            errors.push(field::invalid(&at.child(key), &empty, IMMUTABLE));
+            errors.push(field::invalid(&at.child(key), &bad_value, IMMUTABLE));
         }
     }
     errors.extend(common(new, &at));
@@ -164,28 +164,28 @@ fn owner_references(references: &Value, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut controller: Option<String> = None;
     for (i, reference) in references.as_array().into_iter().flatten().enumerate() {
-        let here = at.index(i);
+        let path = at.index(i);
         let text = |key: &str| reference[key].as_str().unwrap_or_default();
         let (api_version, kind) = (text("apiVersion"), text("kind"));
         let well_formed = api_version.matches('/').count() < 2 && api_version != "/" && !api_version.ends_with('/');
         if api_version.is_empty() {
-            errors.push(field::required(&here.child("apiVersion"), "must not be empty"));
+            errors.push(field::required(&path.child("apiVersion"), "must not be empty"));
         } else if !well_formed {
             errors.push(field::invalid(
-                &here.child("apiVersion"),
+                &path.child("apiVersion"),
                 api_version,
                 "must be <group>/<version> or <version>",
             ));
         }
         for key in ["kind", "name", "uid"] {
             if text(key).is_empty() {
-                errors.push(field::required(&here.child(key), "must not be empty"));
+                errors.push(field::required(&path.child(key), "must not be empty"));
             }
         }
         if api_version == "v1" && kind == "Event" {
             let gvk = GroupVersionKind::from_api_version(api_version, kind);
             errors.push(field::invalid(
-                &here,
+                &path,
                 &go_owner(reference),
                 format!("{gvk} is disallowed from being an owner"),
             ));
@@ -246,7 +246,7 @@ fn standard_finalizers(kind: &Kind, metadata: &Value, at: &Path) -> ErrorList {
 }
 
 /// Removes duplicate errors, keeping the first.
-pub(crate) fn once(errors: ErrorList) -> ErrorList {
+pub(crate) fn dedup_errors(errors: ErrorList) -> ErrorList {
     let mut seen = HashSet::with_capacity(errors.len());
     let is_new: Vec<bool> = errors.iter().map(|error| seen.insert(error)).collect();
     errors.into_iter().zip(is_new).filter_map(|(error, is_new)| is_new.then_some(error)).collect()
@@ -255,19 +255,19 @@ pub(crate) fn once(errors: ErrorList) -> ErrorList {
 fn managed_fields(entries: &Value, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
     for (i, entry) in entries.as_array().into_iter().flatten().enumerate() {
-        let here = at.index(i);
+        let path = at.index(i);
         let text = |key: &str| entry[key].as_str().unwrap_or_default();
         match text("operation") {
-            "" => errors.push(field::required(&here.child("operation"), "must not be empty")),
+            "" => errors.push(field::required(&path.child("operation"), "must not be empty")),
             "Apply" | "Update" => {}
-            other => errors.push(field::not_supported(&here.child("operation"), &other, ["Apply", "Update"])),
+            other => errors.push(field::not_supported(&path.child("operation"), &other, ["Apply", "Update"])),
         }
         if !matches!(text("fieldsType"), "" | "FieldsV1") {
-            errors.push(field::invalid(&here.child("fieldsType"), text("fieldsType"), "must be `FieldsV1`"));
+            errors.push(field::invalid(&path.child("fieldsType"), text("fieldsType"), "must be `FieldsV1`"));
         }
-        errors.extend(field_manager(text("manager"), &here.child("manager")));
-        if text("subresource").len() > MAX_SUBRESOURCE_NAME {
-            errors.push(field::too_long(&here.child("subresource"), MAX_SUBRESOURCE_NAME));
+        errors.extend(field_manager(text("manager"), &path.child("manager")));
+        if text("subresource").len() > MAX_SUBRESOURCE_NAME_LEN {
+            errors.push(field::too_long(&path.child("subresource"), MAX_SUBRESOURCE_NAME_LEN));
         }
     }
     errors
@@ -276,8 +276,8 @@ fn managed_fields(entries: &Value, at: &Path) -> ErrorList {
 /// Validates a field manager name.
 pub fn field_manager(name: &str, at: &Path) -> ErrorList {
     let mut errors = ErrorList::new();
-    if name.len() > MAX_FIELD_MANAGER {
-        errors.push(field::too_long(at, MAX_FIELD_MANAGER));
+    if name.len() > MAX_FIELD_MANAGER_LEN {
+        errors.push(field::too_long(at, MAX_FIELD_MANAGER_LEN));
     }
     if let Some((i, c)) = name.char_indices().find(|(_, c)| c.is_control()) {
         errors.push(field::invalid(at, name, format!("invalid character U+{:04X} (at position {i})", u32::from(c))));

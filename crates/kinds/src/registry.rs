@@ -50,8 +50,8 @@ impl Registry {
         let kind = self.by_resource.remove(&(group.to_owned(), version.to_owned(), resource.to_owned()))?;
         self.by_kind.remove(&(group.to_owned(), version.to_owned(), kind.kind.clone()));
         self.kinds.retain(|k| !Arc::ptr_eq(k, &kind));
-        if let Some(same) = self.by_storage.get_mut(&kind.storage) {
-            same.retain(|k| !Arc::ptr_eq(k, &kind));
+        if let Some(versions) = self.by_storage.get_mut(&kind.storage) {
+            versions.retain(|k| !Arc::ptr_eq(k, &kind));
         }
         Some(kind)
     }
@@ -68,8 +68,8 @@ impl Registry {
 
     /// The other versions and groups under which the objects of a kind are served, in the order of registration.
     pub fn equivalents<'a>(&'a self, kind: &'a Kind) -> impl Iterator<Item = &'a Arc<Kind>> {
-        let same = self.by_storage.get(&kind.storage).into_iter().flatten();
-        same.filter(move |other| {
+        let versions = self.by_storage.get(&kind.storage).into_iter().flatten();
+        versions.filter(move |other| {
             other.version != kind.version || other.group != kind.group || other.plural != kind.plural
         })
     }
@@ -113,7 +113,10 @@ mod tests {
         assert_eq!(equivalents(&registry, "", "events"), ["events.k8s.io/v1"]);
         assert_eq!(equivalents(&registry, "events.k8s.io", "events"), ["v1"]);
         assert!(equivalents(&registry, "", "pods").is_empty());
-        assert!(equivalents(&registry, "authentication.k8s.io", "tokenreviews").is_empty(), "it is stored nowhere");
+        assert!(
+            equivalents(&registry, "authentication.k8s.io", "tokenreviews").is_empty(),
+            "a kind that is not stored has no equivalents"
+        );
         let events = registry.remove("events.k8s.io", "v1", "events").unwrap();
         assert!(equivalents(&registry, "", "events").is_empty());
         registry.insert(events);

@@ -8,7 +8,7 @@ use crate::empties::EmptyFields;
 use crate::ip;
 
 /// The name suffix reserved for admission configurations loaded from files.
-const STATIC: &str = ".static.k8s.io";
+const STATIC_SUFFIX: &str = ".static.k8s.io";
 const RESERVED: &str = "names ending with \".static.k8s.io\" are reserved for static manifest-based configurations and cannot be \
                         managed via the API";
 
@@ -51,7 +51,7 @@ pub struct Rules {
     pub empties_status: bool,
     /// An update of the object keeps the old status.
     pub keeps_status: bool,
-    /// It keeps the old spec as well.
+    /// An update of the object keeps the old spec.
     pub keeps_spec: bool,
     /// Whether an update may omit the resourceVersion.
     pub unconditional_update: bool,
@@ -110,7 +110,7 @@ impl NameRule {
             Self::DeclaredSubdomain if !prefix => names::is_long_name(name),
             Self::Subdomain | Self::DeclaredSubdomain => names::is_dns1123_subdomain(&masked),
             Self::Configuration => {
-                let reserved = (!prefix && name.ends_with(STATIC)).then(|| RESERVED.to_owned());
+                let reserved = (!prefix && name.ends_with(STATIC_SUFFIX)).then(|| RESERVED.to_owned());
                 names::is_dns1123_subdomain(&masked).into_iter().chain(reserved).collect()
             }
             Self::Label => names::is_dns1123_label(&masked),
@@ -125,7 +125,7 @@ impl NameRule {
 
     /// The warning for an update of an object whose name predates the rule that now rejects it.
     pub(crate) fn warning(self, name: &str) -> Option<String> {
-        (self == Self::Configuration && name.ends_with(STATIC)).then(|| format!("metadata.name: {RESERVED}"))
+        (self == Self::Configuration && name.ends_with(STATIC_SUFFIX)).then(|| format!("metadata.name: {RESERVED}"))
     }
 }
 
@@ -138,9 +138,9 @@ mod tests {
 
     /// Follows upstream's `ValidateStaticSuffix` and `WarningsForStaticSuffix`, which all kinds of the group use.
     #[test]
-    fn configurations_of_admission_leave_static_names_alone() {
+    fn admission_configurations_reject_static_suffix() {
         let kinds = Registry::builtin().iter().filter(|kind| kind.group == "admissionregistration.k8s.io");
-        let why = "metadata.name: Invalid value: \"a.static.k8s.io\": names ending with \".static.k8s.io\" are reserved for \
+        let expected = "metadata.name: Invalid value: \"a.static.k8s.io\": names ending with \".static.k8s.io\" are reserved for \
                    static manifest-based configurations and cannot be managed via the API";
         for (kind, (name, is_static)) in
             kinds.flat_map(|kind| [("a.static.k8s.io", true), ("static.k8s.io", false)].map(|name| (kind, name)))
@@ -148,10 +148,15 @@ mod tests {
             let object = json!({"metadata": {"name": name}});
             let context = Context::internal(Timestamp::UNIX_EPOCH);
             let errors = kind.validate_create(&object, &context);
-            assert_eq!(errors.iter().any(|error| error.to_string() == why), is_static, "{} {errors:?}", kind.plural);
+            assert_eq!(
+                errors.iter().any(|error| error.to_string() == expected),
+                is_static,
+                "{} {errors:?}",
+                kind.plural
+            );
             // An existing object with such a name can still be updated.
-            let told = is_static.then(|| why.replace("Invalid value: \"a.static.k8s.io\": ", ""));
-            assert_eq!(kind.warnings(&object, Some(&object), &context), Vec::from_iter(told), "{}", kind.plural);
+            let warning = is_static.then(|| expected.replace("Invalid value: \"a.static.k8s.io\": ", ""));
+            assert_eq!(kind.warnings(&object, Some(&object), &context), Vec::from_iter(warning), "{}", kind.plural);
             assert!(kind.warnings(&object, None, &context).is_empty(), "{}", kind.plural);
         }
     }

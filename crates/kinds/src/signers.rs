@@ -7,10 +7,10 @@ use crate::check::Node;
 use crate::metadata::MAX_ANNOTATIONS_BYTES;
 use crate::rules::NameRule;
 
-const MAX_DOMAIN: usize = 253;
+const MAX_DOMAIN_LEN: usize = 253;
 
 /// Validates a signer name: `example.com/signer-name`.
-pub(crate) fn name(signer: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn validate_name(signer: &Node<'_>, errors: &mut ErrorList) {
     let name = signer.text();
     if name.is_empty() {
         errors.push(field::required(&signer.path, ""));
@@ -18,26 +18,28 @@ pub(crate) fn name(signer: &Node<'_>, errors: &mut ErrorList) {
     }
     let segments: Vec<&str> = name.split('/').collect();
     let [domain, path] = segments.as_slice() else {
-        let why = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
-        errors.push(field::invalid(&signer.path, name, why));
+        let detail = "must be a fully qualified domain and path of the form 'example.com/signer-name'";
+        errors.push(field::invalid(&signer.path, name, detail));
         return;
     };
-    if domain.len() > MAX_DOMAIN {
-        errors.push(field::too_long(&signer.path, MAX_DOMAIN));
+    if domain.len() > MAX_DOMAIN_LEN {
+        errors.push(field::too_long(&signer.path, MAX_DOMAIN_LEN));
     }
-    labels(domain, names::is_dns1123_label, signer, errors);
+    validate_labels(domain, names::is_dns1123_label, signer, errors);
     if !domain.contains('.') {
-        let why = "should be a domain with at least two segments separated by dots";
-        errors.push(field::invalid(&signer.path, *domain, why));
+        let detail = "should be a domain with at least two segments separated by dots";
+        errors.push(field::invalid(&signer.path, *domain, detail));
     }
-    labels(path, names::is_dns1123_subdomain, signer, errors);
+    validate_labels(path, names::is_dns1123_subdomain, signer, errors);
 }
 
 /// Reports the first invalid label.
-fn labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, errors: &mut ErrorList) {
-    let wrong = segment.split('.').map(|label| (label, rule(label))).find(|(_, wrong)| !wrong.is_empty());
-    for (label, why) in wrong.into_iter().flat_map(|(label, wrong)| wrong.into_iter().map(move |why| (label, why))) {
-        errors.push(field::invalid(&signer.path, segment, format!("validating label {label:?}: {why}")));
+fn validate_labels(segment: &str, rule: fn(&str) -> Vec<String>, signer: &Node<'_>, errors: &mut ErrorList) {
+    let messages = segment.split('.').map(|label| (label, rule(label))).find(|(_, messages)| !messages.is_empty());
+    for (label, detail) in
+        messages.into_iter().flat_map(|(label, messages)| messages.into_iter().map(move |detail| (label, detail)))
+    {
+        errors.push(field::invalid(&signer.path, segment, format!("validating label {label:?}: {detail}")));
     }
 }
 
@@ -55,11 +57,11 @@ pub(crate) fn annotations(annotations: &Node<'_>, errors: &mut ErrorList) {
         size += key.len() + value.as_str().unwrap_or_default().len();
         // Upstream validates and reports the keys in lower case.
         let key = key.to_lowercase();
-        let mut wrong = names::is_qualified_name(&key);
-        if wrong.is_empty() && !key.contains('/') {
-            wrong.push("must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned());
+        let mut messages = names::is_qualified_name(&key);
+        if messages.is_empty() && !key.contains('/') {
+            messages.push("must be a domain-prefixed key (such as \"acme.io/foo\")".to_owned());
         }
-        errors.extend(wrong.into_iter().map(|why| field::invalid(&annotations.path, &key, why)));
+        errors.extend(messages.into_iter().map(|detail| field::invalid(&annotations.path, &key, detail)));
     }
     if size > MAX_ANNOTATIONS_BYTES {
         errors.push(field::too_long(&annotations.path, MAX_ANNOTATIONS_BYTES));
@@ -68,17 +70,17 @@ pub(crate) fn annotations(annotations: &Node<'_>, errors: &mut ErrorList) {
 
 /// Validates a ClusterTrustBundle name. If the bundle has a signer, its name must start with the signer's, with colons
 /// for slashes. With `prefix` it is a generateName.
-pub(crate) fn bundle_name(signer: &str, name: &str, prefix: bool) -> Vec<String> {
+pub(crate) fn validate_bundle_name(signer: &str, name: &str, prefix: bool) -> Vec<String> {
     if signer.is_empty() {
         return match name.contains(':') {
             true => vec!["ClusterTrustBundle without signer name must not have \":\" in its name".to_owned()],
             false => NameRule::Subdomain.check(name, prefix),
         };
     }
-    let begin = format!("{}:", signer.replace('/', ":"));
-    match name.strip_prefix(&begin) {
+    let name_prefix = format!("{}:", signer.replace('/', ":"));
+    match name.strip_prefix(&name_prefix) {
         Some(rest) => NameRule::Subdomain.check(rest, prefix),
-        None => vec![format!("ClusterTrustBundle for signerName {signer} must be named with prefix {begin}")],
+        None => vec![format!("ClusterTrustBundle for signerName {signer} must be named with prefix {name_prefix}")],
     }
 }
 

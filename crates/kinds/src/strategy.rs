@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::tree;
 
-use crate::declared::{CheckUpdate, Warn};
+use crate::fn_hooks::{CheckUpdate, Warn};
 use crate::hooks::Context;
 
 /// The path from an object to one of its fields.
@@ -66,13 +66,13 @@ impl Strategy {
     }
 
     /// Sets the function that runs after the fields are reset.
-    pub(crate) fn prepared_by(mut self, prepare: Prepare) -> Self {
+    pub(crate) fn with_prepare(mut self, prepare: Prepare) -> Self {
         self.prepare = prepare;
         self
     }
 
     /// Sets the warnings.
-    pub(crate) fn warns(mut self, warn: Warn) -> Self {
+    pub(crate) fn with_warnings(mut self, warn: Warn) -> Self {
         self.warn = warn;
         self
     }
@@ -114,8 +114,8 @@ impl fmt::Debug for Strategy {
 pub(crate) fn reset(new: &mut Value, old: &Value, field: &[&str]) {
     match tree::get(old, field) {
         // The field is usually unchanged, and comparing is cheaper than copying.
-        before if before == tree::get(new, field) => {}
-        Some(before) => tree::set(new, field, before.clone()),
+        previous if previous == tree::get(new, field) => {}
+        Some(previous) => tree::set(new, field, previous.clone()),
         None => _ = tree::remove(new, field),
     }
 }

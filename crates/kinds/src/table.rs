@@ -31,14 +31,14 @@ pub struct TableColumn {
     name: &'static str,
     ty: &'static str,
     format: &'static str,
-    about: About,
+    description: Description,
     priority: i32,
     cell: CellFn,
 }
 
 /// A column's description.
 #[derive(Debug, Clone, Copy)]
-pub enum About {
+pub enum Description {
     /// Literal text.
     Words(&'static str),
     /// The description of a type's field (`core.v1.PodSpec`, `nodeName`).
@@ -50,64 +50,71 @@ const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 /// The name of the object.
 pub(crate) const NAME: TableColumn = TableColumn {
     format: "name",
-    ..column("Name", "string", About::Field(METADATA, "name"), |o, _| cells::text(o, "metadata.name"))
+    ..column("Name", "string", Description::Field(METADATA, "name"), |o, _| cells::text(o, "metadata.name"))
 };
 /// The age of the object.
-pub(crate) const AGE: TableColumn = column("Age", "string", About::Field(METADATA, "creationTimestamp"), cells::age);
+pub(crate) const AGE: TableColumn =
+    column("Age", "string", Description::Field(METADATA, "creationTimestamp"), cells::age);
 /// When the object was created.
-const CREATED_AT: TableColumn = column("Created At", "date", About::Field(METADATA, "creationTimestamp"), |o, _| {
-    cells::at(o, "metadata.creationTimestamp").clone()
-});
+const CREATED_AT: TableColumn =
+    column("Created At", "date", Description::Field(METADATA, "creationTimestamp"), |o, _| {
+        cells::at(o, "metadata.creationTimestamp").clone()
+    });
 
 /// The columns of kinds that have none of their own.
-pub(crate) static PLAIN: &[TableColumn] = &[NAME, CREATED_AT];
+pub(crate) static DEFAULT_COLUMNS: &[TableColumn] = &[NAME, CREATED_AT];
 /// Name and age.
 pub(crate) static NAME_AND_AGE: &[TableColumn] = &[NAME, AGE];
 
 /// A column that is always shown.
-pub(crate) const fn column(name: &'static str, ty: &'static str, about: About, cell: CellFn) -> TableColumn {
-    TableColumn { name, ty, format: "", about, priority: 0, cell }
+pub(crate) const fn column(
+    name: &'static str,
+    ty: &'static str,
+    description: Description,
+    cell: CellFn,
+) -> TableColumn {
+    TableColumn { name, ty, format: "", description, priority: 0, cell }
 }
 
 /// A column that only `-o wide` shows.
-pub(crate) const fn wide(name: &'static str, ty: &'static str, about: About, cell: CellFn) -> TableColumn {
-    TableColumn { name, ty, format: "", about, priority: 1, cell }
+pub(crate) const fn wide(name: &'static str, ty: &'static str, description: Description, cell: CellFn) -> TableColumn {
+    TableColumn { name, ty, format: "", description, priority: 1, cell }
 }
 
 /// A literal column description.
-pub(crate) const fn words(text: &'static str) -> About {
-    About::Words(text)
+pub(crate) const fn literal(text: &'static str) -> Description {
+    Description::Words(text)
 }
 
 /// A column description taken from a field.
-pub(crate) const fn field(ty: &'static str, name: &'static str) -> About {
-    About::Field(ty, name)
+pub(crate) const fn field(ty: &'static str, name: &'static str) -> Description {
+    Description::Field(ty, name)
 }
 
 /// The column for a template's containers.
 pub(crate) const fn containers(cell: CellFn) -> TableColumn {
-    wide("Containers", "string", words("Names of each container in the template."), cell)
+    wide("Containers", "string", literal("Names of each container in the template."), cell)
 }
 
 /// The column for a template's images.
 pub(crate) const fn images(cell: CellFn) -> TableColumn {
-    wide("Images", "string", words("Images referenced by each container in the template."), cell)
+    wide("Images", "string", literal("Images referenced by each container in the template."), cell)
 }
 
 // === impl TableColumn ===
 
 impl TableColumn {
     /// Sets the column's format.
-    pub(crate) const fn formatted(mut self, format: &'static str) -> Self {
+    pub(crate) const fn with_format(mut self, format: &'static str) -> Self {
         self.format = format;
         self
     }
 
     /// The column as it is published.
     pub fn published(&self) -> Column {
-        let (description, doc) = match self.about {
-            About::Words(text) => (text.to_owned(), None),
-            About::Field(ty, field) => (String::new(), Some((crate::facts::full_name(ty), field.to_owned()))),
+        let (description, doc) = match self.description {
+            Description::Words(text) => (text.to_owned(), None),
+            Description::Field(ty, field) => (String::new(), Some((crate::facts::full_name(ty), field.to_owned()))),
         };
         Column {
             name: self.name.to_owned(),
@@ -124,3 +131,9 @@ impl TableColumn {
         (self.cell)(obj, now)
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Description`")]
+pub type About = Description;

@@ -11,9 +11,9 @@ pub fn compare_versions(a: &str, b: &str) -> Ordering {
         let major: u64 = rest[..digits].parse().ok()?;
         match &rest[digits..] {
             "" => Some((2, major, 0)),
-            more => {
-                let beta = more.strip_prefix("beta").map(|n| (1, n));
-                let (level, minor) = beta.or_else(|| more.strip_prefix("alpha").map(|n| (0, n)))?;
+            suffix => {
+                let beta = suffix.strip_prefix("beta").map(|n| (1, n));
+                let (level, minor) = beta.or_else(|| suffix.strip_prefix("alpha").map(|n| (0, n)))?;
                 Some((level, major, minor.parse().ok()?))
             }
         }

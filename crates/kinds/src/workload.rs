@@ -8,38 +8,43 @@ use trireme_machinery::names;
 use crate::check::{NOT_NEGATIVE, Node};
 use crate::core::pod_spec;
 
-/// A workload's selector must be set and non-empty. `what` is used in the error for an empty one.
-pub(crate) fn selector(spec: &Node<'_>, what: &str, errors: &mut ErrorList) {
+/// A workload's selector must be set and non-empty. `kind` is used in the error for an empty one.
+pub(crate) fn selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
     if !spec.has("selector") {
         errors.push(field::required(&spec.path.child("selector"), ""));
         return;
     }
-    not_empty(spec, what, errors);
+    non_empty_selector(spec, kind, errors);
 }
 
 /// The selector of a workload, if there is one, must be valid and not be empty.
-pub(crate) fn not_empty(spec: &Node<'_>, what: &str, errors: &mut ErrorList) {
-    let Some(selector) = spec.given("selector") else { return };
+pub(crate) fn non_empty_selector(spec: &Node<'_>, kind: &str, errors: &mut ErrorList) {
+    let Some(selector) = spec.get_opt("selector") else { return };
     spec.selector("selector", errors);
     if selector.is_empty("matchLabels") && selector.is_empty("matchExpressions") {
-        errors.push(field::invalid(&selector.path, selector.value, format!("empty selector is invalid for {what}")));
+        errors.push(field::invalid(&selector.path, selector.value, format!("empty selector is invalid for {kind}")));
     }
 }
 
-/// The template's labels must match the selector; with `empty`, an empty selector is checked too. `wrong` is the
-/// message for an invalid selector.
-pub(crate) fn template_labels(spec: &Node<'_>, empty: bool, wrong: Option<&str>, errors: &mut ErrorList) {
-    let given = spec.get("selector");
-    let selector = match Selector::from_label_selector(given.value) {
+/// The template's labels must match the selector; with `check_empty`, an empty selector is checked too.
+/// `invalid_detail` is the message for an invalid selector.
+pub(crate) fn template_labels(
+    spec: &Node<'_>,
+    check_empty: bool,
+    invalid_detail: Option<&str>,
+    errors: &mut ErrorList,
+) {
+    let raw = spec.get("selector");
+    let selector = match Selector::from_label_selector(raw.value) {
         Ok(selector) => selector,
         Err(_) => {
-            if let Some(wrong) = wrong {
-                errors.push(field::invalid(&given.path, given.value, wrong));
+            if let Some(invalid_detail) = invalid_detail {
+                errors.push(field::invalid(&raw.path, raw.value, invalid_detail));
             }
             return;
         }
     };
-    if spec.has("selector") && selector.is_empty() && !empty {
+    if spec.has("selector") && selector.is_empty() && !check_empty {
         return;
     }
     let labels = spec.get("template").get("metadata").get("labels");
@@ -49,14 +54,14 @@ pub(crate) fn template_labels(spec: &Node<'_>, empty: bool, wrong: Option<&str>,
     }
 }
 
-/// Validates a template whose Pods must always restart. `what` names the workload.
-pub(crate) fn always_running(spec: &Node<'_>, template: &Node<'_>, what: &str, errors: &mut ErrorList) {
+/// Validates a template whose Pods must always restart. `kind` names the workload.
+pub(crate) fn restart_policy_always(spec: &Node<'_>, template: &Node<'_>, kind: &str, errors: &mut ErrorList) {
     let _ = spec;
     let pod = template.get("spec");
     if pod.str("restartPolicy") != "Always" {
         errors.push(field::not_supported(&pod.path.child("restartPolicy"), &pod.str("restartPolicy"), ["Always"]));
     }
-    pod.forbidden("activeDeadlineSeconds", &format!("activeDeadlineSeconds in {what} is not Supported"), errors);
+    pod.forbidden("activeDeadlineSeconds", &format!("activeDeadlineSeconds in {kind} is not Supported"), errors);
 }
 
 /// Validates a workload's template.
@@ -79,7 +84,7 @@ pub(crate) fn number_or_percent(node: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A percentage must not exceed 100.
-pub(crate) fn at_most_all(node: &Node<'_>, errors: &mut ErrorList) {
+pub(crate) fn at_most_100_percent(node: &Node<'_>, errors: &mut ErrorList) {
     if percent(node).is_some_and(|p| p > 100) {
         errors.push(field::invalid(&node.path, node.value, "must not be greater than 100%"));
     }
@@ -91,7 +96,7 @@ fn percent(node: &Node<'_>) -> Option<i64> {
 }
 
 /// The numeric value of an integer or a percentage.
-pub(crate) fn amount(node: &Node<'_>) -> i64 {
+pub(crate) fn int_or_percent_value(node: &Node<'_>) -> i64 {
     percent(node).or_else(|| node.value.as_i64()).or_else(|| node.value.as_str()?.parse().ok()).unwrap_or_default()
 }
 
@@ -102,26 +107,26 @@ pub(crate) fn replicas_status(new: &Value, _: &Value, errors: &mut ErrorList) {
 
 /// Validates the counts of a status: none is negative or above `replicas`, and available does not exceed ready.
 pub(crate) fn status_counts(obj: &Value, counts: &[&str], ready: &str, errors: &mut ErrorList) {
-    let status = Node::of(obj, "status");
+    let status = Node::field(obj, "status");
     for key in counts.iter().chain(&["replicas", "observedGeneration", "collisionCount", "terminatingReplicas"]) {
         status.nonnegative(key, errors);
     }
-    let above = |key: &str, other: &str| status.int(key) > status.int(other);
-    for key in counts.iter().filter(|k| **k != "unavailableReplicas" && above(k, "replicas")) {
+    let exceeds = |key: &str, other: &str| status.int(key) > status.int(other);
+    for key in counts.iter().filter(|k| **k != "unavailableReplicas" && exceeds(k, "replicas")) {
         status.invalid(key, "cannot be greater than status.replicas", errors);
     }
-    if above("availableReplicas", "readyReplicas") {
+    if exceeds("availableReplicas", "readyReplicas") {
         status.invalid("availableReplicas", format!("cannot be greater than {ready}"), errors);
     }
 }
 
 /// The collision count must not decrease.
-pub(crate) fn collisions(new: &Value, old: &Value, errors: &mut ErrorList) {
+pub(crate) fn collision_count(new: &Value, old: &Value, errors: &mut ErrorList) {
     let count = |obj: &Value| obj["status"]["collisionCount"].as_i64();
-    if let Some(had) = count(old)
-        && count(new).is_none_or(|has| has < had)
+    if let Some(previous) = count(old)
+        && count(new).is_none_or(|current| current < previous)
     {
-        let at = Node::of(new, "status").path.child("collisionCount");
+        let at = Node::field(new, "status").path.child("collisionCount");
         errors.push(field::invalid(&at, &count(new).unwrap_or_default(), "cannot be decremented"));
     }
 }

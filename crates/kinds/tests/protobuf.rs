@@ -7,7 +7,7 @@ use serde_json::{Deserializer, json};
 use trireme_kinds::Registry;
 use trireme_machinery::codec::protobuf::{Writer, decode};
 
-fn written(type_name: &str, json: &str) -> Vec<u8> {
+fn encode(type_name: &str, json: &str) -> Vec<u8> {
     let schema = Registry::builtin().schema();
     let mut writer = Writer::default();
     writer.message(schema, schema.find(type_name).unwrap(), &mut Deserializer::from_str(json));
@@ -36,13 +36,13 @@ fn message<const N: usize>(field: u64, fields: [Vec<u8>; N]) -> Vec<u8> {
 }
 
 /// `metadata`, with the `creationTimestamp` and the fields that follow it.
-fn metadata<const N: usize>(name: &str, created: Vec<u8>, more: [Vec<u8>; N]) -> Vec<u8> {
+fn metadata<const N: usize>(name: &str, created: Vec<u8>, extra_fields: [Vec<u8>; N]) -> Vec<u8> {
     let texts = [text(1, name), text(2, ""), text(3, ""), text(4, ""), text(5, ""), text(6, "")];
-    message(1, [texts.concat(), number(7, 0), text(8, created), more.concat()])
+    message(1, [texts.concat(), number(7, 0), text(8, created), extra_fields.concat()])
 }
 
 #[test]
-fn times_bytes_maps_and_json_in_json() {
+fn times_bytes_maps_and_raw_json() {
     let json = r#"{
         "type": "Opaque", "immutable": false, "data": {"b": "/wA=", "a": ""}, "kind": "Secret", "apiVersion": "v1",
         "metadata": {
@@ -61,34 +61,34 @@ fn times_bytes_maps_and_json_in_json() {
         message(7, [text(1, r#"{"f:data":{".":{}}}"#)]),
         text(8, ""),
     ];
-    let more = [
+    let extra_fields = [
         message(11, [text(1, "a"), text(2, "é\n")]),
         message(11, [text(1, "z\""), text(2, "1")]),
         text(14, "x"),
         text(14, "y"),
         message(17, manager),
     ];
-    let wanted = [
-        metadata("s", [number(1, 128), number(2, 0)].concat(), more),
+    let expected = [
+        metadata("s", [number(1, 128), number(2, 0)].concat(), extra_fields),
         message(2, [text(1, "a"), text(2, "")]),
         message(2, [text(1, "b"), text(2, [255u8, 0])]),
         text(3, "Opaque"),
         number(5, 0),
     ];
-    assert_eq!(written("io.k8s.api.core.v1.Secret", json), wanted.concat());
+    assert_eq!(encode("io.k8s.api.core.v1.Secret", json), expected.concat());
 }
 
 #[test]
 fn quantities() {
     let json = r#"{"metadata": {"name": "q"}, "spec": {"hard": {"pods": "10", "cpu": "1500m"}}}"#;
-    let quantity = |text_of: &str| message(2, [text(1, text_of)]);
+    let quantity = |value: &str| message(2, [text(1, value)]);
     let hard = [message(1, [text(1, "cpu"), quantity("1500m")]), message(1, [text(1, "pods"), quantity("10")])];
-    let wanted = [metadata("q", vec![], []), message(2, hard), message(3, [])];
-    assert_eq!(written("io.k8s.api.core.v1.ResourceQuota", json), wanted.concat());
+    let expected = [metadata("q", vec![], []), message(2, hard), message(3, [])];
+    assert_eq!(encode("io.k8s.api.core.v1.ResourceQuota", json), expected.concat());
 }
 
 #[test]
-fn lists_in_lists_and_ports() {
+fn nested_lists_and_ports() {
     let json = r#"{"spec": {
         "policyTypes": ["Ingress"],
         "podSelector": {},
@@ -106,18 +106,18 @@ fn lists_in_lists_and_ports() {
         message(2, [message(1, [])]),
     ];
     let spec = [message(1, []), message(2, rule), message(2, []), text(4, "Ingress")];
-    let wanted = [metadata("n", vec![], []), message(2, spec)];
-    assert_eq!(written("io.k8s.api.networking.v1.NetworkPolicy", json), wanted.concat());
+    let expected = [metadata("n", vec![], []), message(2, spec)];
+    assert_eq!(encode("io.k8s.api.networking.v1.NetworkPolicy", json), expected.concat());
 }
 
 #[test]
-fn microseconds_and_numbers_below_zero() {
+fn microseconds_and_negative_numbers() {
     let json =
         r#"{"spec": {"renewTime": "2001-09-09T01:46:40.123456Z", "leaseTransitions": -1, "holderIdentity": ""}}"#;
     let time = [number(1, 1_000_000_000), number(2, 123_456_000)];
     let spec = [text(1, ""), message(4, time), number(5, -1)];
-    let wanted = [metadata("", vec![], []), message(2, spec)];
-    assert_eq!(written("io.k8s.api.coordination.v1.Lease", json), wanted.concat());
+    let expected = [metadata("", vec![], []), message(2, spec)];
+    assert_eq!(encode("io.k8s.api.coordination.v1.Lease", json), expected.concat());
 }
 
 #[test]
@@ -129,16 +129,16 @@ fn lists_in_maps() {
     ];
     let user = [text(1, "u"), text(2, ""), extra.concat()];
     let status = [number(1, 1), message(2, user), text(3, "")];
-    let wanted = [metadata("", vec![], []), message(2, [text(1, "")]), message(3, status)];
-    assert_eq!(written("io.k8s.api.authentication.v1.TokenReview", json), wanted.concat());
+    let expected = [metadata("", vec![], []), message(2, [text(1, "")]), message(3, status)];
+    assert_eq!(encode("io.k8s.api.authentication.v1.TokenReview", json), expected.concat());
 }
 
 #[test]
-fn fractions_any_json_and_one_of_several_types() {
+fn doubles_raw_json_and_union_types() {
     let json = r#"{"type": "object", "minimum": -0.5, "enum": [1, "a", {"b":[null]}], "default": {"z":1,"a":{}},
         "additionalProperties": false, "maxLength": 300}"#;
     let minimum = [&varint(11 * 8 + 1)[..], &(-0.5f64).to_le_bytes()].concat();
-    let wanted = [
+    let expected = [
         [text(1, ""), text(2, ""), text(4, ""), text(5, "object"), text(6, ""), text(7, "")].concat(),
         message(8, [text(1, r#"{"z":1,"a":{}}"#)]),
         number(10, 0),
@@ -156,14 +156,14 @@ fn fractions_any_json_and_one_of_several_types() {
         number(40, 0),
     ];
     let name = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.JSONSchemaProps";
-    assert_eq!(written(name, json), wanted.concat());
+    assert_eq!(encode(name, json), expected.concat());
 }
 
 /// "Last One Wins" and "Packed Repeated Fields" of protobuf's encoding.
 #[test]
-fn a_message_that_comes_twice_is_merged_and_numbers_may_be_packed() {
+fn merges_repeated_messages_and_decodes_packed_numbers() {
     let schema = Registry::builtin().schema();
     let spec = [message(14, [number(2, 7), number(4, 1)]), message(14, [text(4, [2, 3])])].concat();
-    let read = decode(schema, schema.find("io.k8s.api.core.v1.PodSpec").unwrap(), &spec).unwrap();
-    assert_eq!(read, json!({"securityContext": {"runAsUser": 7, "supplementalGroups": [1, 2, 3]}}));
+    let decoded = decode(schema, schema.find("io.k8s.api.core.v1.PodSpec").unwrap(), &spec).unwrap();
+    assert_eq!(decoded, json!({"securityContext": {"runAsUser": 7, "supplementalGroups": [1, 2, 3]}}));
 }

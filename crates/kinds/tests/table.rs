@@ -1,4 +1,4 @@
-//! The registry against the recorded discovery documents and the published schemas.
+//! Checks the registry against the recorded discovery documents and the published schemas.
 
 use std::collections::BTreeSet;
 
@@ -14,34 +14,34 @@ use crate::golden::document;
 fn the_registry_matches_discovery() {
     let aggregated = document("apis.aggregated-v2.json");
     let core = document("api.aggregated-v2.json");
-    let mut wanted = BTreeSet::new();
+    let mut expected = BTreeSet::new();
     for group in [&core, &aggregated].iter().flat_map(|d| d["items"].as_array().unwrap()) {
         let name = group["metadata"]["name"].as_str().unwrap_or_default();
         for version in group["versions"].as_array().unwrap() {
             for resource in version["resources"].as_array().unwrap() {
-                wanted.insert(described(name, version["version"].as_str().unwrap(), resource));
+                expected.insert(describe_resource(name, version["version"].as_str().unwrap(), resource));
             }
         }
     }
-    let have: BTreeSet<String> = Registry::builtin().iter().map(|k| of_kind(k)).collect();
-    assert_eq!(wanted.difference(&have).collect::<Vec<_>>(), Vec::<&String>::new(), "missing");
-    assert_eq!(have.difference(&wanted).collect::<Vec<_>>(), Vec::<&String>::new(), "too many");
+    let actual: BTreeSet<String> = Registry::builtin().iter().map(|k| describe_kind(k)).collect();
+    assert_eq!(expected.difference(&actual).collect::<Vec<_>>(), Vec::<&String>::new(), "missing");
+    assert_eq!(actual.difference(&expected).collect::<Vec<_>>(), Vec::<&String>::new(), "unexpected");
 }
 
-fn described(group: &str, version: &str, r: &Value) -> String {
+fn describe_resource(group: &str, version: &str, r: &Value) -> String {
     let subresources: Vec<String> = r["subresources"]
         .as_array()
         .into_iter()
         .flatten()
         .map(|s| {
             let kind = &s["responseKind"];
-            let group_of = kind["group"].as_str().filter(|g| !g.is_empty()).unwrap_or(group);
+            let response_group = kind["group"].as_str().filter(|g| !g.is_empty()).unwrap_or(group);
             format!(
                 "{}={}/{}{:?}",
                 s["subresource"].as_str().unwrap(),
-                group_of,
+                response_group,
                 kind["kind"].as_str().unwrap(),
-                texts(&s["verbs"])
+                strings(&s["verbs"])
             )
         })
         .collect();
@@ -51,14 +51,14 @@ fn described(group: &str, version: &str, r: &Value) -> String {
         r["responseKind"]["kind"].as_str().unwrap(),
         r["singularResource"].as_str().unwrap(),
         r["scope"] == "Namespaced",
-        texts(&r["verbs"]),
-        texts(&r["shortNames"]),
-        texts(&r["categories"]),
+        strings(&r["verbs"]),
+        strings(&r["shortNames"]),
+        strings(&r["categories"]),
         subresources,
     )
 }
 
-fn of_kind(kind: &Kind) -> String {
+fn describe_kind(kind: &Kind) -> String {
     let subresources: Vec<String> = kind
         .subresources
         .iter()
@@ -82,11 +82,11 @@ fn of_kind(kind: &Kind) -> String {
     )
 }
 
-fn texts(list: &Value) -> Vec<&str> {
+fn strings(list: &Value) -> Vec<&str> {
     list.as_array().into_iter().flatten().map(|v| v.as_str().unwrap()).collect()
 }
 
-/// The table of facts agrees with the published schema for every published type.
+/// The schema table agrees with the published schema for every published type.
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
 fn the_schema_table_matches_the_published_schemas() {
@@ -100,13 +100,13 @@ fn the_schema_table_matches_the_published_schemas() {
             assert!(name.ends_with(".version.Info") || name.ends_with(".WatchEvent"), "no type {name}");
             continue;
         };
-        let Shape::Object(object) = schema.shape(id) else { panic!("{name} is no object") };
+        let Shape::Object(object) = schema.shape(id) else { panic!("{name} is not an object") };
         types += 1;
         assert_eq!(object.fields.len(), properties.len(), "fields of {name}");
         let union = definition["x-kubernetes-unions"][0].as_object();
         let discriminator = union.map(|union| union.get("discriminator").and_then(Value::as_str).unwrap_or_default());
         assert_eq!(object.union.as_deref(), discriminator, "union of {name}");
-        let required = texts(&definition["required"]);
+        let required = strings(&definition["required"]);
         for (key, property) in properties {
             let field = object.field(key).unwrap_or_else(|| panic!("no field {name}.{key}"));
             fields += 1;
@@ -114,7 +114,7 @@ fn the_schema_table_matches_the_published_schemas() {
             let list = match property["x-kubernetes-list-type"].as_str() {
                 Some("set") => Some(ListKind::Set),
                 Some("map") => Some(ListKind::Map(
-                    texts(&property["x-kubernetes-list-map-keys"]).into_iter().map(Into::into).collect(),
+                    strings(&property["x-kubernetes-list-map-keys"]).into_iter().map(Into::into).collect(),
                 )),
                 _ if property["type"] == "array" => Some(ListKind::Atomic),
                 _ => None,
@@ -128,8 +128,8 @@ fn the_schema_table_matches_the_published_schemas() {
             let strategy = property["x-kubernetes-patch-strategy"].as_str().unwrap_or_default();
             assert_eq!(field.patch_strategy.merge, strategy.contains("merge"), "{name}.{key} merge");
             assert_eq!(field.patch_strategy.retain_keys, strategy.contains("retainKeys"), "{name}.{key} retainKeys");
-            let places = [property, &property["items"], &property["additionalProperties"]];
-            let values: Vec<&str> = places.iter().flat_map(|place| texts(&place["enum"])).collect();
+            let schemas = [property, &property["items"], &property["additionalProperties"]];
+            let values: Vec<&str> = schemas.iter().flat_map(|node| strings(&node["enum"])).collect();
             assert_eq!(field.enum_values.iter().map(|v| &**v).collect::<Vec<_>>(), values, "{name}.{key} enum");
         }
     }

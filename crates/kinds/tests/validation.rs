@@ -5,7 +5,7 @@ use trireme_kinds::{Context, Registry};
 use trireme_machinery::schema::decode::Strictness;
 
 /// The errors for a new object, one per line.
-fn errors_of(group: &str, kind: &str, mut obj: Value) -> String {
+fn create_errors(group: &str, kind: &str, mut obj: Value) -> String {
     let kind = Registry::builtin().by_kind(group, "v1", kind).unwrap();
     if obj["metadata"].is_null() {
         obj["metadata"] = json!({"name": "config"});
@@ -19,13 +19,13 @@ fn errors_of(group: &str, kind: &str, mut obj: Value) -> String {
 }
 
 /// `base` with `change` merged in.
-pub(crate) fn with(base: &Value, change: &Value) -> Value {
+pub(crate) fn merge_json(base: &Value, change: &Value) -> Value {
     let mut out = base.clone();
     match (&mut out, change) {
         (Value::Object(to), Value::Object(from)) => {
             for (key, value) in from {
                 let old = to.get(key).cloned().unwrap_or_default();
-                to.insert(key.clone(), with(&old, value));
+                to.insert(key.clone(), merge_json(&old, value));
             }
         }
         (to, from) => *to = from.clone(),
@@ -35,61 +35,61 @@ pub(crate) fn with(base: &Value, change: &Value) -> Value {
 
 #[test]
 fn webhooks() {
-    let good = json!({
+    let valid = json!({
         "name": "webhook.k8s.io", "clientConfig": {"url": "https://host"}, "sideEffects": "None",
         "admissionReviewVersions": ["v1"],
     });
-    let refused = |change: Value| {
-        let hook = with(&good, &change);
-        errors_of("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", json!({"webhooks": [hook]}))
+    let errors_for = |change: Value| {
+        let hook = merge_json(&valid, &change);
+        create_errors("admissionregistration.k8s.io", "ValidatingWebhookConfiguration", json!({"webhooks": [hook]}))
     };
-    assert_eq!(refused(json!({})), "");
+    assert_eq!(errors_for(json!({})), "");
     let rule = |change: Value| {
         let rule = json!({"operations": ["CREATE"], "apiGroups": ["a"], "apiVersions": ["a"], "resources": ["a"]});
-        refused(json!({"rules": [with(&rule, &change)]}))
+        errors_for(json!({"rules": [merge_json(&rule, &change)]}))
     };
     assert_eq!(rule(json!({})), "");
     let service = |change: Value| {
-        let service = with(&json!({"namespace": "ns", "name": "n"}), &change);
-        refused(json!({"clientConfig": {"url": null, "service": service}}))
+        let service = merge_json(&json!({"namespace": "ns", "name": "n"}), &change);
+        errors_for(json!({"clientConfig": {"url": null, "service": service}}))
     };
     assert_eq!(service(json!({})), "");
-    let url = |url: &str| refused(json!({"clientConfig": {"url": url}}));
-    for (got, wanted) in [
+    let url = |url: &str| errors_for(json!({"clientConfig": {"url": url}}));
+    for (actual, expected) in [
         (
-            refused(json!({"name": "k8s.io"})),
+            errors_for(json!({"name": "k8s.io"})),
             r#"webhooks[0].name: Invalid value: "k8s.io": should be a domain with at least three segments separated by dots"#,
         ),
         (
-            refused(json!({"admissionReviewVersions": []})),
+            errors_for(json!({"admissionReviewVersions": []})),
             "webhooks[0].admissionReviewVersions: Required value: must specify one of v1, v1beta1",
         ),
         (
-            refused(json!({"admissionReviewVersions": ["v1beta1", "v1beta1"]})),
+            errors_for(json!({"admissionReviewVersions": ["v1beta1", "v1beta1"]})),
             r#"webhooks[0].admissionReviewVersions[1]: Invalid value: "v1beta1": duplicate version"#,
         ),
         (
-            refused(json!({"admissionReviewVersions": ["invalidversion"]})),
+            errors_for(json!({"admissionReviewVersions": ["invalidversion"]})),
             r#"webhooks[0].admissionReviewVersions: Invalid value: ["invalidversion"]: must include at least one of v1, v1beta1"#,
         ),
         (
-            refused(json!({"failurePolicy": "other"})),
+            errors_for(json!({"failurePolicy": "other"})),
             r#"webhooks[0].failurePolicy: Unsupported value: "other": supported values: "Fail", "Ignore""#,
         ),
         (
-            refused(json!({"sideEffects": null})),
+            errors_for(json!({"sideEffects": null})),
             "webhooks[0].sideEffects: Required value: must specify one of None, NoneOnDryRun",
         ),
         (
-            refused(json!({"sideEffects": "other"})),
+            errors_for(json!({"sideEffects": "other"})),
             r#"webhooks[0].sideEffects: Unsupported value: "other": supported values: "None", "NoneOnDryRun""#,
         ),
         (
-            refused(json!({"timeoutSeconds": 31})),
+            errors_for(json!({"timeoutSeconds": 31})),
             "webhooks[0].timeoutSeconds: Invalid value: 31: the timeout value must be between 1 and 30 seconds",
         ),
         (
-            refused(json!({"clientConfig": {"url": null}})),
+            errors_for(json!({"clientConfig": {"url": null}})),
             "webhooks[0].clientConfig: Required value: exactly one of url or service is required",
         ),
         (
@@ -158,17 +158,17 @@ fn webhooks() {
             r#"webhooks[0].rules[0].resources: Invalid value: ["*/*","a"]: if '*/*' is present, must not specify other resources"#,
         ),
         (
-            refused(json!({"matchConditions": [{"name": "a", "expression": ""}]})),
+            errors_for(json!({"matchConditions": [{"name": "a", "expression": ""}]})),
             "webhooks[0].matchConditions[0].expression: Required value",
         ),
     ] {
-        assert_eq!(got, wanted);
+        assert_eq!(actual, expected);
     }
 }
 
 #[test]
 fn policies_and_their_bindings() {
-    let good = json!({"spec": {
+    let valid = json!({"spec": {
         "failurePolicy": "Fail",
         "matchConstraints": {"resourceRules": [{
             "operations": ["CREATE"], "apiGroups": ["a"], "apiVersions": ["a"], "resources": ["a"],
@@ -176,24 +176,28 @@ fn policies_and_their_bindings() {
         "validations": [{"expression": "true"}],
     }});
     let policy = |spec: Value| {
-        errors_of("admissionregistration.k8s.io", "ValidatingAdmissionPolicy", with(&good, &json!({"spec": spec})))
+        create_errors(
+            "admissionregistration.k8s.io",
+            "ValidatingAdmissionPolicy",
+            merge_json(&valid, &json!({"spec": spec})),
+        )
     };
     let binding = |spec: Value| {
-        let good = json!({"spec": {
+        let valid = json!({"spec": {
             "policyName": "xyzlimit-scale.example.com",
             "paramRef": {"name": "xyzlimit-scale-setting.example.com", "parameterNotFoundAction": "Deny"},
             "validationActions": ["Deny"],
         }});
-        errors_of(
+        create_errors(
             "admissionregistration.k8s.io",
             "ValidatingAdmissionPolicyBinding",
-            with(&good, &json!({"spec": spec})),
+            merge_json(&valid, &json!({"spec": spec})),
         )
     };
     assert_eq!(policy(json!({})), "");
     assert_eq!(binding(json!({})), "");
     let long = "x".repeat(5 * 1024 + 1);
-    for (got, wanted) in [
+    for (actual, expected) in [
         (policy(json!({"matchConstraints": null})), "spec.matchConstraints: Required value"),
         (
             policy(json!({"matchConstraints": {"resourceRules": []}})),
@@ -242,12 +246,12 @@ fn policies_and_their_bindings() {
             "spec.validationActions[1]: Duplicate value: \"Deny\"",
         ),
     ] {
-        assert_eq!(got, wanted);
+        assert_eq!(actual, expected);
     }
 }
 
 #[test]
-fn a_policy_does_not_mutate_what_is_deleted() {
+fn mutating_policy_rejects_the_delete_operation() {
     let policy = json!({"spec": {
         "matchConstraints": {"resourceRules": [{
             "operations": ["DELETE"], "apiGroups": ["a"], "apiVersions": ["a"], "resources": ["a"],
@@ -256,7 +260,7 @@ fn a_policy_does_not_mutate_what_is_deleted() {
         "reinvocationPolicy": "Never",
     }});
     assert_eq!(
-        errors_of("admissionregistration.k8s.io", "MutatingAdmissionPolicy", policy),
+        create_errors("admissionregistration.k8s.io", "MutatingAdmissionPolicy", policy),
         "spec.matchConstraints.resourceRules.operations: Unsupported value: \"DELETE\": supported values: \"*\", \
          \"CONNECT\", \"CREATE\", \"UPDATE\"\n\
          spec.mutations[0].jsonPatch: Required value: must be specified when patchType is JSONPatch"
@@ -265,23 +269,24 @@ fn a_policy_does_not_mutate_what_is_deleted() {
 
 #[test]
 fn flow_schemas_and_priority_levels() {
-    let good = json!({"spec": {
+    let valid = json!({"spec": {
         "matchingPrecedence": 50, "priorityLevelConfiguration": {"name": "system"},
         "rules": [{
             "subjects": [{"kind": "User", "user": {"name": "noxu"}}],
             "nonResourceRules": [{"verbs": ["*"], "nonResourceURLs": ["*"]}],
         }],
     }});
-    let schema =
-        |spec: Value| errors_of("flowcontrol.apiserver.k8s.io", "FlowSchema", with(&good, &json!({"spec": spec})));
+    let schema = |spec: Value| {
+        create_errors("flowcontrol.apiserver.k8s.io", "FlowSchema", merge_json(&valid, &json!({"spec": spec})))
+    };
     let level = |queuing: Value| {
         let limited = json!({"nominalConcurrencyShares": 100, "limitResponse": {"type": "Queue", "queuing": queuing}});
         let level = json!({"spec": {"type": "Limited", "limited": limited}});
-        errors_of("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration", level)
+        create_errors("flowcontrol.apiserver.k8s.io", "PriorityLevelConfiguration", level)
     };
     assert_eq!(schema(json!({})), "");
     assert_eq!(level(json!({"queues": 128, "handSize": 5, "queueLengthLimit": 100})), "");
-    for (got, wanted) in [
+    for (actual, expected) in [
         (
             schema(json!({"matchingPrecedence": 1})),
             "spec.matchingPrecedence: Invalid value: 1: only the schema named 'exempt' may have matchingPrecedence 1",
@@ -309,22 +314,22 @@ fn flow_schemas_and_priority_levels() {
              handSize 10 should not be greater than 60",
         ),
     ] {
-        assert_eq!(got, wanted);
+        assert_eq!(actual, expected);
     }
 }
 
 #[test]
 fn api_services() {
     let service = |name: &str, spec: Value| {
-        let good = json!({
+        let valid = json!({
             "group": "example.com", "version": "v1", "groupPriorityMinimum": 100, "versionPriority": 100,
             "service": {"namespace": "ns", "name": "n", "port": 443},
         });
-        let service = json!({"metadata": {"name": name}, "spec": with(&good, &spec)});
-        errors_of("apiregistration.k8s.io", "APIService", service)
+        let service = json!({"metadata": {"name": name}, "spec": merge_json(&valid, &spec)});
+        create_errors("apiregistration.k8s.io", "APIService", service)
     };
     assert_eq!(service("v1.example.com", json!({})), "");
-    for (got, wanted) in [
+    for (actual, expected) in [
         (
             service("v2.example.com", json!({})),
             r#"metadata.name: Invalid value: "v2.example.com": must be `spec.version+"."+spec.group`: "v1.example.com""#,
@@ -342,6 +347,6 @@ fn api_services() {
             "spec.insecureSkipTLSVerify: Invalid value: true: local APIServices may not have insecureSkipTLSVerify",
         ),
     ] {
-        assert_eq!(got, wanted);
+        assert_eq!(actual, expected);
     }
 }

@@ -20,7 +20,7 @@ pub fn parse(text: &str) -> Option<(IpAddr, u8)> {
 #[must_use]
 pub fn network(address: IpAddr, bits: u8) -> IpAddr {
     match address {
-        IpAddr::V4(address) => Cidr::around(address, bits).first.into(),
+        IpAddr::V4(address) => Cidr::containing(address, bits).first.into(),
         IpAddr::V6(address) => {
             let mask = u128::MAX.checked_shl(128 - u32::from(bits)).unwrap_or(0);
             IpAddr::from((u128::from(address) & mask).to_be_bytes())
@@ -36,17 +36,17 @@ pub struct Cidr {
 }
 
 impl Cidr {
-    fn around(address: Ipv4Addr, bits: u8) -> Self {
+    fn containing(address: Ipv4Addr, bits: u8) -> Self {
         Self { first: Ipv4Addr::from(u32::from(address) & mask(bits)), bits }
     }
 
-    /// Its first address.
+    /// The first address of the range.
     #[must_use]
     pub fn first(self) -> Ipv4Addr {
         self.first
     }
 
-    /// Its last address.
+    /// The last address of the range.
     #[must_use]
     pub fn last(self) -> Ipv4Addr {
         Ipv4Addr::from(u32::from(self.first) | !mask(self.bits))
@@ -58,13 +58,13 @@ impl Cidr {
         self.bits
     }
 
-    /// Whether the address is in it.
+    /// Whether the range contains the address.
     #[must_use]
     pub fn has(self, address: Ipv4Addr) -> bool {
-        Self::around(address, self.bits) == self
+        Self::containing(address, self.bits) == self
     }
 
-    /// Whether all of `other` is in it.
+    /// Whether the range contains all of `other`.
     #[must_use]
     pub fn contains(self, other: Self) -> bool {
         other.bits >= self.bits && self.has(other.first)
@@ -86,7 +86,7 @@ impl FromStr for Cidr {
 
     fn from_str(text: &str) -> Result<Self, String> {
         match parse(text) {
-            Some((IpAddr::V4(address), bits)) => Ok(Self::around(address, bits)),
+            Some((IpAddr::V4(address), bits)) => Ok(Self::containing(address, bits)),
             _ => Err("must be a range of IPv4 addresses (e.g. 10.244.0.0/16)".to_owned()),
         }
     }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_within_ranges() {
+    fn contains_and_overlaps() {
         let cluster = range("10.244.0.0/16");
         assert!(cluster.contains(range("10.244.9.0/24")) && cluster.contains(cluster));
         assert!(!cluster.contains(range("10.0.0.0/8")) && cluster.overlaps(range("10.0.0.0/8")));

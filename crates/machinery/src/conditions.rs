@@ -14,25 +14,33 @@ pub fn find<'a>(object: &'a Value, ty: &str) -> Option<&'a Value> {
 }
 
 /// Whether a condition of an object is `True`.
-pub fn holds(object: &Value, ty: &str) -> bool {
+pub fn is_true(object: &Value, ty: &str) -> bool {
     all(object).iter().any(|condition| condition["type"] == ty && condition["status"] == "True")
 }
 
 /// Sets a condition. Its last transition time changes only when its status does.
-pub fn set(object: &mut Value, ty: &str, holds: bool, reason: &str, message: &str, now: &str) {
-    let status = if holds { "True" } else { "False" };
+pub fn set(object: &mut Value, ty: &str, value: bool, reason: &str, message: &str, now: &str) {
+    let status = if value { "True" } else { "False" };
     let since = match find(object, ty) {
-        Some(known) if known["status"] == status => known["lastTransitionTime"].clone(),
+        Some(existing) if existing["status"] == status => existing["lastTransitionTime"].clone(),
         _ => now.into(),
     };
     let entry =
         json!({"type": ty, "status": status, "lastTransitionTime": since, "reason": reason, "message": message});
     let mut conditions = all(object).to_vec();
     match conditions.iter_mut().find(|condition| condition["type"] == ty) {
-        Some(known) => *known = entry,
+        Some(existing) => *existing = entry,
         None => conditions.push(entry),
     }
     tree::set(object, &["status", "conditions"], conditions);
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `is_true`")]
+pub fn holds(object: &Value, ty: &str) -> bool {
+    is_true(object, ty)
 }
 
 #[cfg(test)]
@@ -40,14 +48,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_time_of_a_transition_moves_with_the_status() {
+    fn transition_time_changes_only_with_the_status() {
         let since = |object: &Value| find(object, "Ready").map(|condition| condition["lastTransitionTime"].clone());
         let mut object = json!({"status": {"conditions": [{"type": "Other", "status": "True"}]}});
         set(&mut object, "Ready", true, "Done", "it is done", "t1");
         set(&mut object, "Ready", true, "Done", "it is still done", "t2");
-        assert_eq!((holds(&object, "Ready"), since(&object)), (true, Some(json!("t1"))));
+        assert_eq!((is_true(&object, "Ready"), since(&object)), (true, Some(json!("t1"))));
         set(&mut object, "Ready", false, "Undone", "", "t3");
-        assert_eq!((holds(&object, "Ready"), since(&object)), (false, Some(json!("t3"))));
-        assert!(holds(&object, "Other") && !holds(&object, "None"));
+        assert_eq!((is_true(&object, "Ready"), since(&object)), (false, Some(json!("t3"))));
+        assert!(is_true(&object, "Other") && !is_true(&object, "None"));
     }
 }

@@ -1,7 +1,7 @@
 //! CronJob schedules: five fields, or a descriptor such as `@daily`.
 //!
-//! Syntax, error texts and daylight saving behaviour are those of Kubernetes' cron library, which cron crates do not share: a
-//! local time that is skipped does not fire, and one that repeats fires twice.
+//! Syntax, error texts and daylight saving behaviour are those of Kubernetes' cron library, which cron crates do not
+//! share: a local time that is skipped does not fire, and one that repeats fires twice.
 
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp, Zoned};
@@ -33,7 +33,7 @@ struct Field {
 }
 
 impl Field {
-    fn has(self, value: i8) -> bool {
+    fn contains(self, value: i8) -> bool {
         self.values >> value & 1 == 1
     }
 }
@@ -42,10 +42,10 @@ impl Schedule {
     /// Parses a schedule. The error is Kubernetes' text.
     pub fn parse(text: &str) -> Result<Self, String> {
         let Some(rest) = text.strip_prefix("TZ=").or_else(|| text.strip_prefix("CRON_TZ=")) else {
-            return Ok(Self { zone: None, rule: rule(text)? });
+            return Ok(Self { zone: None, rule: parse_rule(text)? });
         };
         let (zone, text) = rest.split_once(' ').unwrap_or((rest, ""));
-        Ok(Self { zone: Some(zone.to_owned()), rule: rule(text.trim())? })
+        Ok(Self { zone: Some(zone.to_owned()), rule: parse_rule(text.trim())? })
     }
 
     /// The first scheduled time after `after`, or `None` if there is none within eight years.
@@ -54,18 +54,19 @@ impl Schedule {
             Rule::Every(period) => return Timestamp::from_second(after.as_second() + period).ok(),
             Rule::Calendar(fields) => fields,
         };
-        let is_day = |time: &Zoned| {
-            let (day, weekday) = (days.has(time.day()), weekdays.has(time.weekday().to_sunday_zero_offset()));
-            months.has(time.month()) && if days.wildcard || weekdays.wildcard { day && weekday } else { day || weekday }
+        let day_matches = |time: &Zoned| {
+            let (day, weekday) = (days.contains(time.day()), weekdays.contains(time.weekday().to_sunday_zero_offset()));
+            months.contains(time.month())
+                && if days.wildcard || weekdays.wildcard { day && weekday } else { day || weekday }
         };
         let mut time = Timestamp::from_second(after.as_second().div_euclid(60) * 60 + 60).ok()?.to_zoned(zone.clone());
         let last_year = time.year() + 8;
         while time.year() <= last_year && minutes.values != 0 {
-            time = if !is_day(&time) {
+            time = if !day_matches(&time) {
                 time.date().tomorrow().ok()?.to_zoned(zone.clone()).ok()?
-            } else if !hours.has(time.hour()) {
+            } else if !hours.contains(time.hour()) {
                 time.checked_add(SignedDuration::from_mins(60 - i64::from(time.minute()))).ok()?
-            } else if !minutes.has(time.minute()) {
+            } else if !minutes.contains(time.minute()) {
                 time.checked_add(SignedDuration::from_mins(1)).ok()?
             } else {
                 return Some(time.timestamp());
@@ -90,9 +91,10 @@ impl Schedule {
     }
 }
 
-fn rule(text: &str) -> Result<Rule, String> {
+fn parse_rule(text: &str) -> Result<Rule, String> {
     if let Some(period) = text.strip_prefix("@every ") {
-        let period = crate::duration::parse(period).map_err(|why| format!("failed to parse duration {text}: {why}"))?;
+        let period =
+            crate::duration::parse(period).map_err(|error| format!("failed to parse duration {text}: {error}"))?;
         return Ok(Rule::Every((period / 1_000_000_000).max(1)));
     }
     let text = match text {
@@ -109,22 +111,22 @@ fn rule(text: &str) -> Result<Rule, String> {
         return Err(format!("expected exactly 5 fields, found {}: [{}]", fields.len(), fields.join(" ")));
     };
     Ok(Rule::Calendar([
-        field(minute, 0, 59, &[])?,
-        field(hour, 0, 23, &[])?,
-        field(day, 1, 31, &[])?,
-        field(month, 1, 12, &MONTHS)?,
-        field(weekday, 0, 6, &DAYS)?,
+        parse_field(minute, 0, 59, &[])?,
+        parse_field(hour, 0, 23, &[])?,
+        parse_field(day, 1, 31, &[])?,
+        parse_field(month, 1, 12, &MONTHS)?,
+        parse_field(weekday, 0, 6, &DAYS)?,
     ]))
 }
 
-fn field(text: &str, min: u32, max: u32, names: &[&str]) -> Result<Field, String> {
-    text.split(',').filter(|part| !part.is_empty()).try_fold(Field::default(), |all, part| {
-        let one = range(part, min, max, names)?;
-        Ok(Field { values: all.values | one.values, wildcard: all.wildcard || one.wildcard })
+fn parse_field(text: &str, min: u32, max: u32, names: &[&str]) -> Result<Field, String> {
+    text.split(',').filter(|part| !part.is_empty()).try_fold(Field::default(), |acc, part| {
+        let parsed = parse_range(part, min, max, names)?;
+        Ok(Field { values: acc.values | parsed.values, wildcard: acc.wildcard || parsed.wildcard })
     })
 }
 
-fn range(text: &str, min: u32, max: u32, names: &[&str]) -> Result<Field, String> {
+fn parse_range(text: &str, min: u32, max: u32, names: &[&str]) -> Result<Field, String> {
     let parts: Vec<&str> = text.split('/').collect();
     let bounds: Vec<&str> = parts[0].split('-').collect();
     let (start, mut end) = if matches!(bounds[0], "*" | "?") {
@@ -189,8 +191,8 @@ mod tests {
 
     #[test]
     fn syntax_errors_name_the_cause() {
-        for good in ["*/5 * * * *", "0 0 1 jan mon-fri", "@hourly", "@every 1h", "1,2,5-9 0 * * ?"] {
-            assert!(Schedule::parse(good).is_ok(), "{good}");
+        for valid in ["*/5 * * * *", "0 0 1 jan mon-fri", "@hourly", "@every 1h", "1,2,5-9 0 * * ?"] {
+            assert!(Schedule::parse(valid).is_ok(), "{valid}");
         }
         assert_eq!(Schedule::parse("a").unwrap_err(), "expected exactly 5 fields, found 1: [a]");
         assert!(Schedule::parse("60 * * * *").unwrap_err().contains("above maximum (59)"));

@@ -26,8 +26,8 @@ pub fn parse(text: &str) -> Result<i64, Error> {
     }
     let mut total = 0u64;
     while !rest.is_empty() {
-        let (whole, after) = digits(rest);
-        let (fraction, after) = after.strip_prefix('.').map_or(("", after), digits);
+        let (whole, after) = split_digits(rest);
+        let (fraction, after) = after.strip_prefix('.').map_or(("", after), split_digits);
         if whole.is_empty() && fraction.is_empty() {
             return Err(invalid());
         }
@@ -48,7 +48,7 @@ pub fn parse(text: &str) -> Result<i64, Error> {
         let whole: u64 = if whole.is_empty() { 0 } else { whole.parse().map_err(|_| invalid())? };
         total = whole
             .checked_mul(unit)
-            .and_then(|nanoseconds| nanoseconds.checked_add(part_of(fraction, unit)))
+            .and_then(|nanoseconds| nanoseconds.checked_add(fraction_nanos(fraction, unit)))
             .and_then(|nanoseconds| nanoseconds.checked_add(total))
             .filter(|nanoseconds| *nanoseconds <= MAX_MAGNITUDE)
             .ok_or_else(invalid)?;
@@ -67,10 +67,10 @@ pub fn format(nanoseconds: i64) -> String {
     let text = match nanoseconds.unsigned_abs() {
         0 => "0s".to_owned(),
         n if n < MICROSECOND => format!("{n}ns"),
-        n if n < MILLISECOND => in_unit(n, MICROSECOND, "µs"),
-        n if n < SECOND => in_unit(n, MILLISECOND, "ms"),
+        n if n < MILLISECOND => format_in_unit(n, MICROSECOND, "µs"),
+        n if n < SECOND => format_in_unit(n, MILLISECOND, "ms"),
         n => {
-            let (hours, minutes, seconds) = (n / HOUR, n % HOUR / MINUTE, in_unit(n % MINUTE, SECOND, "s"));
+            let (hours, minutes, seconds) = (n / HOUR, n % HOUR / MINUTE, format_in_unit(n % MINUTE, SECOND, "s"));
             match (hours, minutes) {
                 (0, 0) => seconds,
                 (0, minutes) => format!("{minutes}m{seconds}"),
@@ -87,12 +87,12 @@ pub fn canonical(text: &str) -> Result<String, Error> {
 }
 
 /// The digits at the start of a text, and what follows them.
-fn digits(text: &str) -> (&str, &str) {
+fn split_digits(text: &str) -> (&str, &str) {
     text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
 }
 
 /// Converts a fractional part to nanoseconds. Digits that would overflow are dropped.
-fn part_of(fraction: &str, unit: u64) -> u64 {
+fn fraction_nanos(fraction: &str, unit: u64) -> u64 {
     let (mut number, mut scale) = (0u64, 1f64);
     for digit in fraction.bytes() {
         let Some(next) = number.checked_mul(10).and_then(|n| n.checked_add(u64::from(digit - b'0'))) else { break };
@@ -103,7 +103,7 @@ fn part_of(fraction: &str, unit: u64) -> u64 {
 }
 
 /// Formats in a unit, without trailing zeros in the fraction.
-fn in_unit(nanoseconds: u64, unit: u64, name: &str) -> String {
+fn format_in_unit(nanoseconds: u64, unit: u64, name: &str) -> String {
     let fraction = format!("{:09}", nanoseconds % unit * (SECOND / unit));
     let fraction = fraction.trim_end_matches('0');
     let point = if fraction.is_empty() { "" } else { "." };
@@ -117,18 +117,18 @@ mod tests {
     // The expected values are from Go's `time.ParseDuration` and `Duration.String`.
     #[test]
     fn durations_are_canonical() {
-        let same = |text: &str| canonical(text).unwrap();
-        assert_eq!(same("90m"), "1h30m0s");
-        assert_eq!(same("1500ms"), "1.5s");
-        assert_eq!(same("1h15m30.918s"), "1h15m30.918s");
-        assert_eq!(same("4.35us"), "4.35µs");
-        assert_eq!(same("0.7us"), "700ns");
-        assert_eq!(same("2.9999999ms"), "2.999999ms");
-        assert_eq!(same("-.5h"), "-30m0s");
-        assert_eq!(same("+0"), "0s");
-        assert_eq!(same("0.3333333333333333333h"), "20m0s");
-        assert_eq!(same("9223372036854775807ns"), "2562047h47m16.854775807s");
-        assert_eq!(same("-9223372036854775808ns"), "-2562047h47m16.854775808s");
+        let normalize = |text: &str| canonical(text).unwrap();
+        assert_eq!(normalize("90m"), "1h30m0s");
+        assert_eq!(normalize("1500ms"), "1.5s");
+        assert_eq!(normalize("1h15m30.918s"), "1h15m30.918s");
+        assert_eq!(normalize("4.35us"), "4.35µs");
+        assert_eq!(normalize("0.7us"), "700ns");
+        assert_eq!(normalize("2.9999999ms"), "2.999999ms");
+        assert_eq!(normalize("-.5h"), "-30m0s");
+        assert_eq!(normalize("+0"), "0s");
+        assert_eq!(normalize("0.3333333333333333333h"), "20m0s");
+        assert_eq!(normalize("9223372036854775807ns"), "2562047h47m16.854775807s");
+        assert_eq!(normalize("-9223372036854775808ns"), "-2562047h47m16.854775808s");
     }
 
     #[test]

@@ -20,7 +20,7 @@ pub type ErrorList = Vec<Error>;
 pub enum ErrorType {
     /// The value refers to something that does not exist.
     NotFound,
-    /// A value must be given.
+    /// A value is required.
     Required,
     /// The value must be unique.
     Duplicate,
@@ -80,7 +80,7 @@ impl ErrorType {
         }
     }
 
-    fn words(self) -> &'static str {
+    fn description(self) -> &'static str {
         match self {
             Self::NotFound => "Not found",
             Self::Required => "Required value",
@@ -110,7 +110,7 @@ impl Error {
 
     /// Prints the value as `text`.
     #[must_use]
-    pub fn showing(mut self, text: impl Into<String>) -> Self {
+    pub fn with_formatted_value(mut self, text: impl Into<String>) -> Self {
         self.shown = Some(text.into());
         self
     }
@@ -124,11 +124,11 @@ impl Error {
 
     /// The message without the field, as it appears in a Status' causes.
     pub fn body(&self) -> String {
-        let words = self.error_type.words();
+        let description = self.error_type.description();
         let mut text = match (&self.shown, &self.bad_value) {
-            (Some(shown), _) => format!("{words}: {shown}"),
-            (None, Some(value)) if self.error_type.shows_value() => format!("{words}: {}", show(value)),
-            _ => words.to_owned(),
+            (Some(shown), _) => format!("{description}: {shown}"),
+            (None, Some(value)) if self.error_type.shows_value() => format!("{description}: {}", format_value(value)),
+            _ => description.to_owned(),
         };
         if !self.detail.is_empty() {
             text.push_str(": ");
@@ -146,7 +146,7 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-fn show(value: &Value) -> String {
+fn format_value(value: &Value) -> String {
     match value {
         Value::String(text) => go::quote(text),
         Value::Number(number) if number.is_f64() => go::float(number.as_f64().unwrap_or_default()),
@@ -169,7 +169,7 @@ fn value_of<T: Serialize + ?Sized>(value: &T) -> Option<Value> {
     Some(serde_json::to_value(value).unwrap_or_default())
 }
 
-/// A value must be given.
+/// A value is required.
 pub fn required(field: &Path, detail: impl Into<String>) -> Error {
     Error::new(ErrorType::Required, field, None, detail)
 }
@@ -240,16 +240,26 @@ pub fn domain_prefixed_path(field: &Path, text: &str) -> ErrorList {
         return vec![invalid(field, text, "must be a domain-prefixed path (such as \"acme.io/foo\")")];
     };
     let mut errors: ErrorList =
-        names::is_dns1123_subdomain(host).into_iter().map(|why| invalid(field, host, why)).collect();
+        names::is_dns1123_subdomain(host).into_iter().map(|detail| invalid(field, host, detail)).collect();
     if !path.bytes().all(|b| b.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&b)) {
-        let why = names::regex_error("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[]);
-        errors.push(invalid(field, path, why));
+        let detail = names::regex_error("Invalid path", r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+", &[]);
+        errors.push(invalid(field, path, detail));
     }
     errors
 }
 
 fn plural(count: usize, word: &str) -> String {
     if count == 1 { word.to_owned() } else { format!("{word}s") }
+}
+
+// === Deprecated aliases ===
+
+impl Error {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `with_formatted_value`")]
+    pub fn showing(self, text: impl Into<String>) -> Self {
+        self.with_formatted_value(text)
+    }
 }
 
 #[cfg(test)]

@@ -104,15 +104,16 @@ pub fn escape(value: &str) -> String {
 }
 
 fn unescape(value: &str) -> Result<String, Error> {
-    let sequence = |text: &str| Error::Selector(format!("invalid field selector: invalid escape sequence: {text}"));
+    let invalid_escape =
+        |text: &str| Error::Selector(format!("invalid field selector: invalid escape sequence: {text}"));
     let mut out = String::with_capacity(value.len());
     let mut chars = value.chars();
     while let Some(c) = chars.next() {
         match c {
             '\\' => match chars.next() {
                 Some(c @ ('\\' | ',' | '=')) => out.push(c),
-                Some(c) => return Err(sequence(&format!("\\{c}"))),
-                None => return Err(sequence("\\")),
+                Some(c) => return Err(invalid_escape(&format!("\\{c}"))),
+                None => return Err(invalid_escape("\\")),
             },
             ',' | '=' => {
                 let code = u32::from(c);
@@ -155,9 +156,9 @@ fn split_term(term: &str) -> Option<(&str, Operator, &str)> {
 }
 
 /// The error message for a field that a kind does not support in selectors.
-pub fn unknown_field(field: &str, known: &[&str]) -> String {
-    let known: Vec<String> = known.iter().map(|field| go::quote(field)).collect();
-    format!("{} is not a known field selector: only {}", go::quote(field), known.join(", "))
+pub fn unknown_field(field: &str, supported: &[&str]) -> String {
+    let supported: Vec<String> = supported.iter().map(|field| go::quote(field)).collect();
+    format!("{} is not a known field selector: only {}", go::quote(field), supported.join(", "))
 }
 
 #[cfg(test)]
@@ -165,7 +166,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn terms_are_read_sorted_and_compared() {
+    fn parses_sorts_and_matches_terms() {
         let selector = Selector::parse("spec.nodeName!=n1,metadata.name==a").unwrap();
         assert_eq!(selector.to_string(), "metadata.name=a,spec.nodeName!=n1");
         assert!(selector.matches(&[("metadata.name", "a")]));
@@ -176,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_upstreams() {
+    fn errors_match_upstream() {
         let error = |text: &str| Selector::parse(text).unwrap_err().to_string();
         assert_eq!(error("a"), "invalid selector: 'a'; can't understand 'a'");
         assert_eq!(error("a=b\\c"), "invalid field selector: invalid escape sequence: \\c");
@@ -185,7 +186,7 @@ mod tests {
             unknown_field("data.n", &["metadata.name", "metadata.namespace"]),
             "\"data.n\" is not a known field selector: only \"metadata.name\", \"metadata.namespace\""
         );
-        let odd = Selector::parse("a=x\\,y\\=z\\\\").unwrap();
-        assert_eq!(Selector::parse(&odd.to_string()), Ok(odd));
+        let escaped = Selector::parse("a=x\\,y\\=z\\\\").unwrap();
+        assert_eq!(Selector::parse(&escaped.to_string()), Ok(escaped));
     }
 }

@@ -102,11 +102,11 @@ pub fn json(value: &Value) -> String {
 
 /// Like [`json`], for any serializable value, with its fields in order.
 pub fn marshal(value: &impl Serialize) -> String {
-    let plain = serde_json::to_string(value).unwrap_or_default();
-    if !plain.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
-        return plain;
+    let unescaped = serde_json::to_string(value).unwrap_or_default();
+    if !unescaped.contains(['<', '>', '&', '\u{2028}', '\u{2029}']) {
+        return unescaped;
     }
-    plain.chars().fold(String::with_capacity(plain.len() + 16), |mut out, c| {
+    unescaped.chars().fold(String::with_capacity(unescaped.len() + 16), |mut out, c| {
         match c {
             '<' => out.push_str("\\u003c"),
             '>' => out.push_str("\\u003e"),

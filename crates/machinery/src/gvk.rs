@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 pub struct GroupVersionKind {
     /// The API group; empty for the core group.
     pub group: String,
-    /// The version, as `v1`.
+    /// The version, such as `v1`.
     pub version: String,
-    /// The kind, as `Deployment`.
+    /// The kind, such as `Deployment`.
     pub kind: String,
 }
 
@@ -20,7 +20,7 @@ pub struct GroupVersionKind {
 pub struct GroupKind {
     /// The API group; empty for the core group.
     pub group: String,
-    /// The kind, as `Deployment`.
+    /// The kind, such as `Deployment`.
     pub kind: String,
 }
 
@@ -29,9 +29,9 @@ pub struct GroupKind {
 pub struct GroupVersionResource {
     /// The API group; empty for the core group.
     pub group: String,
-    /// The version, as `v1`.
+    /// The version, such as `v1`.
     pub version: String,
-    /// The resource's plural name, as `deployments`.
+    /// The resource's plural name, such as `deployments`.
     pub resource: String,
 }
 
@@ -40,14 +40,14 @@ pub struct GroupVersionResource {
 pub struct GroupResource {
     /// The API group; empty for the core group.
     pub group: String,
-    /// The resource's plural name, as `deployments`.
+    /// The resource's plural name, such as `deployments`.
     pub resource: String,
 }
 
 // === impl GroupVersionKind ===
 
 impl GroupVersionKind {
-    /// Creates one from its parts.
+    /// Creates a `GroupVersionKind` from its parts.
     pub fn new(group: impl Into<String>, version: impl Into<String>, kind: impl Into<String>) -> Self {
         Self { group: group.into(), version: version.into(), kind: kind.into() }
     }
@@ -78,7 +78,7 @@ impl fmt::Display for GroupVersionKind {
 // === impl GroupKind ===
 
 impl GroupKind {
-    /// Creates one from its parts.
+    /// Creates a `GroupKind` from its parts.
     pub fn new(group: impl Into<String>, kind: impl Into<String>) -> Self {
         Self { group: group.into(), kind: kind.into() }
     }
@@ -86,14 +86,14 @@ impl GroupKind {
 
 impl fmt::Display for GroupKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        qualified(f, &self.kind, &self.group)
+        write_qualified(f, &self.kind, &self.group)
     }
 }
 
 // === impl GroupVersionResource ===
 
 impl GroupVersionResource {
-    /// Creates one from its parts.
+    /// Creates a `GroupVersionResource` from its parts.
     pub fn new(group: impl Into<String>, version: impl Into<String>, resource: impl Into<String>) -> Self {
         Self { group: group.into(), version: version.into(), resource: resource.into() }
     }
@@ -118,7 +118,7 @@ impl fmt::Display for GroupVersionResource {
 // === impl GroupResource ===
 
 impl GroupResource {
-    /// Creates one from its parts.
+    /// Creates a `GroupResource` from its parts.
     pub fn new(group: impl Into<String>, resource: impl Into<String>) -> Self {
         Self { group: group.into(), resource: resource.into() }
     }
@@ -131,11 +131,11 @@ impl GroupResource {
 
 impl fmt::Display for GroupResource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        qualified(f, &self.resource, &self.group)
+        write_qualified(f, &self.resource, &self.group)
     }
 }
 
-fn qualified(f: &mut fmt::Formatter<'_>, name: &str, group: &str) -> fmt::Result {
+fn write_qualified(f: &mut fmt::Formatter<'_>, name: &str, group: &str) -> fmt::Result {
     if group.is_empty() { f.write_str(name) } else { write!(f, "{name}.{group}") }
 }
 
@@ -159,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_written_like_upstream() {
+    fn display_matches_upstream() {
         let kind = GroupVersionKind::from_api_version("apps/v1", "Deployment");
         assert_eq!(kind.to_string(), "apps/v1, Kind=Deployment");
         assert_eq!(kind.group_kind().to_string(), "Deployment.apps");

@@ -41,7 +41,7 @@ impl IntOrString {
             Self::Int(number) => return Ok(*number),
             Self::String(text) => text,
         };
-        let invalid = |why: String| Error::IntOrString(format!("invalid value for IntOrString: {why}"));
+        let invalid = |detail: String| Error::IntOrString(format!("invalid value for IntOrString: {detail}"));
         let digits =
             text.strip_suffix('%').ok_or_else(|| invalid("invalid type: string is not a percentage".to_owned()))?;
         let percent: i64 = digits.parse().map_err(|_| {
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentages_are_shares() {
+    fn scales_percentages() {
         let quarter = IntOrString::parse("25%");
         assert_eq!(quarter.scaled(10, true), Ok(3));
         assert_eq!(quarter.scaled(10, false), Ok(2));

@@ -4,8 +4,8 @@
 //! `trireme-kinds`.
 //!
 //! - [`gvk`], [`meta`], [`conditions`], [`tree`]: an object's type, metadata, conditions and fields.
-//! - [`names`], [`labels`], [`fields`], [`quantity`], [`int_or_string`], [`time`], [`duration`], [`cidr`], [`cron`]: value
-//!   formats.
+//! - [`names`], [`labels`], [`fields`], [`quantity`], [`int_or_string`], [`time`], [`duration`], [`cidr`], [`cron`]:
+//!   value formats.
 //! - [`schema`]: the fields of a kind, with decoding and defaulting.
 //! - [`codec`], [`patch`], [`ownership`]: encodings, patches and server-side apply.
 //! - [`pem`]: certificates and keys.
@@ -13,8 +13,8 @@
 //! - [`placement`], [`resources`]: the nodes that a Pod may run on, and its resource requests.
 //! - [`path`], [`field`], [`status`], [`diff`]: errors and their messages.
 //!
-//! Invariants: every message that a client can see is identical to Kubernetes' ([`go`] formats values as Go does); no input
-//! causes a panic.
+//! Invariants: every message that a client can see is identical to Kubernetes' ([`go`] formats values as Go does); no
+//! input causes a panic.
 
 pub mod cidr;
 pub mod codec;

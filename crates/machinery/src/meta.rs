@@ -111,7 +111,7 @@ pub fn finalizers(object: &Value) -> impl Iterator<Item = &str> {
 
 /// Whether the object has this finalizer.
 pub fn has_finalizer(object: &Value, finalizer: &str) -> bool {
-    finalizers(object).any(|held| held == finalizer)
+    finalizers(object).any(|name| name == finalizer)
 }
 
 /// `metadata.ownerReferences`.
@@ -259,12 +259,12 @@ pub fn add_finalizer(object: &mut Value, finalizer: &str) {
 
 /// Removes a finalizer, and returns whether it was present.
 pub fn remove_finalizer(object: &mut Value, finalizer: &str) -> bool {
-    let left: Vec<String> = finalizers(object).filter(|held| *held != finalizer).map(str::to_owned).collect();
-    let held = left.len() != finalizers(object).count();
-    if held {
-        set_finalizers(object, left.iter().map(String::as_str));
+    let remaining: Vec<String> = finalizers(object).filter(|name| *name != finalizer).map(str::to_owned).collect();
+    let removed = remaining.len() != finalizers(object).count();
+    if removed {
+        set_finalizers(object, remaining.iter().map(String::as_str));
     }
-    held
+    removed
 }
 
 /// Sets `metadata.managedFields`; an empty list removes the field.

@@ -5,27 +5,27 @@
 use rand::Rng;
 
 /// The alphabet of generated suffixes. It has no vowels, so that no words form, and no easily confused characters.
-const SUFFIX_LETTERS: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
+const SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX_LENGTH: usize = 5;
-const MAX_GENERATED_BASE: usize = 63 - SUFFIX_LENGTH;
+const MAX_GENERATED_BASE_LEN: usize = 63 - SUFFIX_LENGTH;
 
-const LABEL_MAX: usize = 63;
-const SUBDOMAIN_MAX: usize = 253;
+const MAX_LABEL_LEN: usize = 63;
+const MAX_SUBDOMAIN_LEN: usize = 253;
 
-const LABEL_FORM: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
-const SUBDOMAIN_FORM: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
-const LABEL_KEY_FORM: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
+const LABEL_PATTERN: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
+const SUBDOMAIN_PATTERN: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?(\\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*";
+const LABEL_KEY_PATTERN: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 
 /// A DNS label (RFC 1123): lower case letters, digits and dashes, at most 63.
 pub fn is_dns1123_label(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, LABEL_MAX);
-    if !label_form(value) {
-        errors.push(if subdomain_form(value) {
+    let mut errors = too_long(value, MAX_LABEL_LEN);
+    if !matches_label(value) {
+        errors.push(if matches_subdomain(value) {
             "must not contain dots".to_owned()
         } else {
             regex_error(
                 "a lowercase RFC 1123 label must consist of lower case alphanumeric characters or '-', and must start and end with an alphanumeric character",
-                LABEL_FORM,
+                LABEL_PATTERN,
                 &["my-name", "123-abc"],
             )
         });
@@ -35,11 +35,11 @@ pub fn is_dns1123_label(value: &str) -> Vec<String> {
 
 /// A DNS subdomain (RFC 1123): labels with dots between, at most 253 characters.
 pub fn is_dns1123_subdomain(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, SUBDOMAIN_MAX);
-    if !subdomain_form(value) {
+    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
+    if !matches_subdomain(value) {
         errors.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '-' or '.', and must start and end with an alphanumeric character",
-            SUBDOMAIN_FORM,
+            SUBDOMAIN_PATTERN,
             &["example.com"],
         ));
     }
@@ -50,9 +50,9 @@ pub fn is_dns1123_subdomain(value: &str) -> Vec<String> {
 pub fn is_dns1123_subdomain_with_underscore(value: &str) -> Vec<String> {
     let label = |label: &str| {
         let rest = label.strip_prefix('_').unwrap_or(label);
-        bounded(rest, lower_alphanumeric, |b| lower_alphanumeric(b) || b == b'-' || b == b'_')
+        matches_charset(rest, is_lower_alphanumeric, |b| is_lower_alphanumeric(b) || b == b'-' || b == b'_')
     };
-    let mut errors = too_long(value, SUBDOMAIN_MAX);
+    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
     if !value.split('.').all(label) {
         errors.push(regex_error(
             "a lowercase RFC 1123 subdomain must consist of lower case alphanumeric characters, '_', '-' or '.', and must start and end with an alphanumeric character",
@@ -65,11 +65,11 @@ pub fn is_dns1123_subdomain_with_underscore(value: &str) -> Vec<String> {
 
 /// A DNS subdomain under a wildcard: `*.example.com`.
 pub fn is_wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, SUBDOMAIN_MAX);
-    if !value.strip_prefix("*.").is_some_and(subdomain_form) {
+    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
+    if !value.strip_prefix("*.").is_some_and(matches_subdomain) {
         errors.push(regex_error(
             "a wildcard DNS-1123 subdomain must start with '*.', followed by a valid DNS subdomain, which must consist of lower case alphanumeric characters, '-' or '.' and end with an alphanumeric character",
-            &format!("\\*\\.{SUBDOMAIN_FORM}"),
+            &format!("\\*\\.{SUBDOMAIN_PATTERN}"),
             &["*.example.com"],
         ));
     }
@@ -78,8 +78,8 @@ pub fn is_wildcard_dns1123_subdomain(value: &str) -> Vec<String> {
 
 /// A DNS label (RFC 1035): like [`is_dns1123_label`], but it starts with a letter.
 pub fn is_dns1035_label(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, LABEL_MAX);
-    if !label_form(value) || !value.starts_with(|c: char| c.is_ascii_lowercase()) {
+    let mut errors = too_long(value, MAX_LABEL_LEN);
+    if !matches_label(value) || !value.starts_with(|c: char| c.is_ascii_lowercase()) {
         errors.push(regex_error(
             "a DNS-1035 label must consist of lower case alphanumeric characters or '-', start with an alphabetic character, and end with an alphanumeric character",
             "[a-z]([-a-z0-9]*[a-z0-9])?",
@@ -91,7 +91,7 @@ pub fn is_dns1035_label(value: &str) -> Vec<String> {
 
 /// A qualified name, the form of label keys: an optional DNS subdomain and a slash, then a name.
 pub fn is_qualified_name(value: &str) -> Vec<String> {
-    const WORDS: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
+    const MESSAGE: &str = "must consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character";
     const EXAMPLES: [&str; 3] = ["MyName", "my.name", "123-abc"];
     let mut errors = Vec::new();
     let parts: Vec<&str> = value.split('/').collect();
@@ -108,17 +108,17 @@ pub fn is_qualified_name(value: &str) -> Vec<String> {
         _ => {
             return vec![format!(
                 "a valid label key {} with an optional DNS subdomain prefix and '/' (e.g. 'example.com/MyName')",
-                regex_error(WORDS, LABEL_KEY_FORM, &EXAMPLES)
+                regex_error(MESSAGE, LABEL_KEY_PATTERN, &EXAMPLES)
             )];
         }
     };
     if name.is_empty() {
         errors.push("name part must be non-empty".to_owned());
-    } else if name.len() > LABEL_MAX {
-        errors.push(format!("name part {}", max_bytes(LABEL_MAX)));
+    } else if name.len() > MAX_LABEL_LEN {
+        errors.push(format!("name part {}", max_bytes_error(MAX_LABEL_LEN)));
     }
-    if !label_key_form(name) {
-        errors.push(format!("name part {}", regex_error(WORDS, LABEL_KEY_FORM, &EXAMPLES)));
+    if !matches_label_key(name) {
+        errors.push(format!("name part {}", regex_error(MESSAGE, LABEL_KEY_PATTERN, &EXAMPLES)));
     }
     errors
 }
@@ -131,8 +131,8 @@ fn prefix_errors(prefix: &str) -> Vec<String> {
 /// characters.
 pub fn is_long_name(value: &str) -> Vec<String> {
     let mut errors = is_dns1123_subdomain(value);
-    if value.len() > SUBDOMAIN_MAX {
-        errors[0] = max_bytes(SUBDOMAIN_MAX);
+    if value.len() > MAX_SUBDOMAIN_LEN {
+        errors[0] = max_bytes_error(MAX_SUBDOMAIN_LEN);
     }
     errors
 }
@@ -140,13 +140,13 @@ pub fn is_long_name(value: &str) -> Vec<String> {
 /// The value of a label: empty, or letters, digits, `-`, `_` and `.`, at most 63.
 pub fn is_label_value(value: &str) -> Vec<String> {
     let mut errors = Vec::new();
-    if value.len() > LABEL_MAX {
-        errors.push(max_bytes(LABEL_MAX));
+    if value.len() > MAX_LABEL_LEN {
+        errors.push(max_bytes_error(MAX_LABEL_LEN));
     }
-    if !value.is_empty() && !label_key_form(value) {
+    if !value.is_empty() && !matches_label_key(value) {
         errors.push(regex_error(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or '.', and must start and end with an alphanumeric character",
-            &format!("({LABEL_KEY_FORM})?"),
+            &format!("({LABEL_KEY_PATTERN})?"),
             &["MyValue", "my_value", "12345"],
         ));
     }
@@ -155,9 +155,9 @@ pub fn is_label_value(value: &str) -> Vec<String> {
 
 /// A C identifier.
 pub fn is_c_identifier(value: &str) -> Vec<String> {
-    let start = |b: u8| b.is_ascii_alphabetic() || b == b'_';
+    let is_start = |b: u8| b.is_ascii_alphabetic() || b == b'_';
     let bytes = value.as_bytes();
-    if bytes.first().copied().is_some_and(start) && bytes.iter().all(|&b| start(b) || b.is_ascii_digit()) {
+    if bytes.first().copied().is_some_and(is_start) && bytes.iter().all(|&b| is_start(b) || b.is_ascii_digit()) {
         return Vec::new();
     }
     vec![regex_error(
@@ -184,7 +184,7 @@ pub fn is_env_var_name(value: &str) -> Vec<String> {
 
 /// A key of a ConfigMap or Secret.
 pub fn is_config_map_key(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, SUBDOMAIN_MAX);
+    let mut errors = too_long(value, MAX_SUBDOMAIN_LEN);
     if value.is_empty() || !value.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.')) {
         errors.push(regex_error(
             "a valid config key must consist of alphanumeric characters, '-', '_' or '.'",
@@ -204,7 +204,7 @@ pub fn is_port_number(port: i64) -> Vec<String> {
 /// The name of a port (an IANA service name).
 pub fn is_port_name(name: &str) -> Vec<String> {
     let mut errors = too_long(name, 15);
-    if name.is_empty() || !name.bytes().all(|b| lower_alphanumeric(b) || b == b'-') {
+    if name.is_empty() || !name.bytes().all(|b| is_lower_alphanumeric(b) || b == b'-') {
         errors.push("must contain only alpha-numeric characters (a-z, 0-9), and hyphens (-)".to_owned());
     }
     if !name.bytes().any(|b| b.is_ascii_lowercase()) {
@@ -279,7 +279,7 @@ pub fn is_path_segment(name: &str) -> Vec<String> {
 
 /// Appends a random suffix to `base`, truncating `base` to stay within 63 characters.
 pub fn generate(base: &str) -> String {
-    let mut end = base.len().min(MAX_GENERATED_BASE);
+    let mut end = base.len().min(MAX_GENERATED_BASE_LEN);
     while !base.is_char_boundary(end) {
         end -= 1;
     }
@@ -288,13 +288,13 @@ pub fn generate(base: &str) -> String {
 
 /// `length` random letters of the suffix alphabet.
 fn random_suffix(length: usize) -> String {
-    let mut random = rand::rng();
-    (0..length).map(|_| char::from(SUFFIX_LETTERS[random.random_range(0..SUFFIX_LETTERS.len())])).collect()
+    let mut rng = rand::rng();
+    (0..length).map(|_| char::from(SUFFIX_ALPHABET[rng.random_range(0..SUFFIX_ALPHABET.len())])).collect()
 }
 
 /// Encodes `text` in the suffix alphabet, as used for hashes in names (`pod-template-hash`).
 pub fn safe_encode(text: &str) -> String {
-    text.bytes().map(|b| char::from(SUFFIX_LETTERS[usize::from(b) % SUFFIX_LETTERS.len()])).collect()
+    text.bytes().map(|b| char::from(SUFFIX_ALPHABET[usize::from(b) % SUFFIX_ALPHABET.len()])).collect()
 }
 
 /// "must be no more than … characters".
@@ -308,15 +308,15 @@ pub fn range_error(low: i64, high: i64) -> String {
 }
 
 /// The error message for a value that does not match a regular expression.
-pub fn regex_error(words: &str, form: &str, examples: &[&str]) -> String {
+pub fn regex_error(message: &str, pattern: &str, examples: &[&str]) -> String {
     if examples.is_empty() {
-        return format!("{words} (regex used for validation is '{form}')");
+        return format!("{message} (regex used for validation is '{pattern}')");
     }
     let examples: Vec<String> = examples.iter().map(|example| format!("'{example}', ")).collect();
-    format!("{words} (e.g. {}regex used for validation is '{form}')", examples.join(" or "))
+    format!("{message} (e.g. {}regex used for validation is '{pattern}')", examples.join(" or "))
 }
 
-fn max_bytes(max: usize) -> String {
+fn max_bytes_error(max: usize) -> String {
     format!("must be no more than {max} bytes")
 }
 
@@ -333,28 +333,32 @@ fn change_directory_errors(value: &str) -> Option<String> {
     }
 }
 
-fn lower_alphanumeric(b: u8) -> bool {
+fn is_lower_alphanumeric(b: u8) -> bool {
     b.is_ascii_lowercase() || b.is_ascii_digit()
 }
 
 /// Whether the value is non-empty, with `edge` bytes at both ends and `inner` bytes between.
-fn bounded(value: &str, edge: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool) -> bool {
+fn matches_charset(value: &str, edge: impl Fn(u8) -> bool, inner: impl Fn(u8) -> bool) -> bool {
     let bytes = value.as_bytes();
     bytes.first().copied().is_some_and(&edge)
         && bytes.last().copied().is_some_and(&edge)
         && bytes.iter().copied().all(inner)
 }
 
-fn label_form(value: &str) -> bool {
-    bounded(value, lower_alphanumeric, |b| lower_alphanumeric(b) || b == b'-')
+fn matches_label(value: &str) -> bool {
+    matches_charset(value, is_lower_alphanumeric, |b| is_lower_alphanumeric(b) || b == b'-')
 }
 
-fn subdomain_form(value: &str) -> bool {
-    value.split('.').all(label_form)
+fn matches_subdomain(value: &str) -> bool {
+    value.split('.').all(matches_label)
 }
 
-fn label_key_form(value: &str) -> bool {
-    bounded(value, |b| b.is_ascii_alphanumeric(), |b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'))
+fn matches_label_key(value: &str) -> bool {
+    matches_charset(
+        value,
+        |b| b.is_ascii_alphanumeric(),
+        |b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'),
+    )
 }
 
 #[cfg(test)]
@@ -363,16 +367,16 @@ mod tests {
 
     #[test]
     fn labels_and_subdomains() {
-        for good in ["a", "a-1", "0", "1--a--b--2", &"a".repeat(63)] {
-            assert!(is_dns1123_label(good).is_empty(), "{good}");
+        for valid in ["a", "a-1", "0", "1--a--b--2", &"a".repeat(63)] {
+            assert!(is_dns1123_label(valid).is_empty(), "{valid}");
         }
-        for bad in ["", "A", "-a", "a-", "a_b", "a b", &"a".repeat(64)] {
-            assert!(!is_dns1123_label(bad).is_empty(), "{bad}");
+        for invalid in ["", "A", "-a", "a-", "a_b", "a b", &"a".repeat(64)] {
+            assert!(!is_dns1123_label(invalid).is_empty(), "{invalid}");
         }
         assert_eq!(is_dns1123_label("a.b"), ["must not contain dots"]);
         assert!(is_dns1123_subdomain("a.1.b-c").is_empty());
-        for bad in ["", "a..b", ".a", "a.", "A.b", &"a".repeat(254)] {
-            assert!(!is_dns1123_subdomain(bad).is_empty(), "{bad}");
+        for invalid in ["", "a..b", ".a", "a.", "A.b", &"a".repeat(254)] {
+            assert!(!is_dns1123_subdomain(invalid).is_empty(), "{invalid}");
         }
         assert!(is_dns1035_label("a1").is_empty());
         assert!(!is_dns1035_label("1a").is_empty());
@@ -384,8 +388,8 @@ mod tests {
 
     #[test]
     fn qualified_name_errors_name_the_invalid_part() {
-        for good in ["a", "A_b.c", "example.com/x", "1/2"] {
-            assert!(is_qualified_name(good).is_empty(), "{good}");
+        for valid in ["a", "A_b.c", "example.com/x", "1/2"] {
+            assert!(is_qualified_name(valid).is_empty(), "{valid}");
         }
         assert_eq!(is_qualified_name("/x"), ["prefix part must be non-empty"]);
         assert_eq!(
@@ -421,7 +425,7 @@ mod tests {
     fn generated_names_fit_and_use_the_alphabet() {
         let name = generate("web-");
         assert_eq!(name.len(), 9);
-        assert!(name[4..].bytes().all(|b| SUFFIX_LETTERS.contains(&b)));
+        assert!(name[4..].bytes().all(|b| SUFFIX_ALPHABET.contains(&b)));
         assert_eq!(generate(&"x".repeat(80)).len(), 63);
         assert_eq!(safe_encode("5498"), "98fd");
     }

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_path_reads_like_the_field() {
+    fn formats_paths() {
         let path = Path::new("spec").child("containers").index(0).child("limits").key("cpu");
         assert_eq!(path.to_string(), "spec.containers[0].limits[cpu]");
         assert_eq!(Path::nil().to_string(), "<nil>");

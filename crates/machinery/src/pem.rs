@@ -8,7 +8,7 @@ use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true));
 /// The length of a body line.
-const LINE: usize = 64;
+const LINE_LEN: usize = 64;
 
 /// A block of a PEM text.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -58,10 +58,10 @@ impl Block {
         let mut text = format!("-----BEGIN {}-----\n", self.label);
         let mut rest = body.as_str();
         while !rest.is_empty() {
-            let (line, more) = rest.split_at(rest.len().min(LINE));
+            let (line, tail) = rest.split_at(rest.len().min(LINE_LEN));
             text.push_str(line);
             text.push('\n');
-            rest = more;
+            rest = tail;
         }
         text.push_str(&format!("-----END {}-----\n", self.label));
         text
@@ -85,14 +85,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_is_passed_over() {
-        let whole = "-----BEGIN A-----\nAQI=\n-----END A-----\n";
-        for broken in [
+    fn skips_malformed_blocks() {
+        let valid = "-----BEGIN A-----\nAQI=\n-----END A-----\n";
+        for malformed in [
             "-----BEGIN A-----\nAQI=\n",
             "-----BEGIN A-----\nAQI=\n-----END B-----\n",
             "-----BEGIN A-----\n!\n-----END A-----\n",
         ] {
-            assert_eq!(blocks(&format!("{broken}{whole}")), blocks(whole), "{broken}");
+            assert_eq!(blocks(&format!("{malformed}{valid}")), blocks(valid), "{malformed}");
         }
         assert!(blocks("").is_empty());
     }

@@ -17,11 +17,11 @@ pub const PREFER_NO_SCHEDULE: &str = "PreferNoSchedule";
 /// A node's taint. Unset fields are empty.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Taint<'a> {
-    /// Its key.
+    /// The taint's key.
     pub key: &'a str,
-    /// Its value.
+    /// The taint's value.
     pub value: &'a str,
-    /// Its effect.
+    /// The taint's effect.
     pub effect: &'a str,
 }
 
@@ -39,7 +39,7 @@ pub struct Toleration<'a> {
 }
 
 impl Taint<'_> {
-    /// Whether it keeps pods off that do not tolerate it.
+    /// Whether the taint repels pods that do not tolerate it, rather than only lowering the node's score.
     #[must_use]
     pub fn is_hard(&self) -> bool {
         self.effect == NO_SCHEDULE || self.effect == NO_EXECUTE
@@ -126,10 +126,10 @@ impl NodeTerm {
 
     /// The only nodes that can match, if the term names any.
     #[must_use]
-    pub fn named(&self) -> Option<BTreeSet<String>> {
-        let mut named = self.names.iter().filter(|(included, _)| *included).map(|(_, names)| names.clone());
-        let first = named.next()?;
-        Some(named.fold(first, |left, right| &left & &right))
+    pub fn node_names(&self) -> Option<BTreeSet<String>> {
+        let mut name_sets = self.names.iter().filter(|(included, _)| *included).map(|(_, names)| names.clone());
+        let first = name_sets.next()?;
+        Some(name_sets.fold(first, |left, right| &left & &right))
     }
 }
 
@@ -140,6 +140,16 @@ fn requirement(expression: Expression<'_>) -> Option<Requirement> {
         other => Operator::from_expression(other)?,
     };
     Requirement::new(expression.key, operator, expression.values.to_vec(), &Path::nil()).ok()
+}
+
+// === Deprecated aliases ===
+
+impl NodeTerm {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `node_names`")]
+    pub fn named(&self) -> Option<BTreeSet<String>> {
+        self.node_names()
+    }
 }
 
 #[cfg(test)]
@@ -153,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn key_operator_value_and_effect_count() {
+    fn tolerations_match_on_key_operator_value_and_effect() {
         assert!(tolerates(["", "Exists", "", ""]));
         assert!(!tolerates(["k", "Exists", "", NO_EXECUTE]));
         assert!(!tolerates(["other", "Exists", "", ""]));
@@ -171,11 +181,11 @@ mod tests {
             all.iter().map(|(k, o, v)| ((*k).to_owned(), (*o).to_owned(), values(v))).collect()
         };
         let (expressions, fields) = (owned(expressions), owned(fields));
-        fn of((key, operator, values): &(String, String, Vec<String>)) -> Expression<'_> {
+        fn to_expression((key, operator, values): &(String, String, Vec<String>)) -> Expression<'_> {
             Expression { key, operator, values }
         }
         let labels = BTreeMap::from([("disk".to_owned(), "ssd".to_owned()), ("cpus".to_owned(), "8".to_owned())]);
-        NodeTerm::new(expressions.iter().map(of), fields.iter().map(of)).matches("n1", &labels)
+        NodeTerm::new(expressions.iter().map(to_expression), fields.iter().map(to_expression)).matches("n1", &labels)
     }
 
     #[test]
@@ -196,12 +206,12 @@ mod tests {
     }
 
     #[test]
-    fn a_term_can_name_its_nodes() {
+    fn node_names_are_intersected() {
         let names = |text: &[&str]| text.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let (left, right) = (names(&["a", "b"]), names(&["b", "c"]));
         let field = |values| Expression { key: "metadata.name", operator: "In", values };
         let term = NodeTerm::new([], [field(&left), field(&right)]);
-        assert_eq!(term.named(), Some(BTreeSet::from(["b".to_owned()])));
-        assert_eq!(NodeTerm::new([], []).named(), None);
+        assert_eq!(term.node_names(), Some(BTreeSet::from(["b".to_owned()])));
+        assert_eq!(NodeTerm::new([], []).node_names(), None);
     }
 }

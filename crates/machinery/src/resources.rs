@@ -1,4 +1,5 @@
-//! Resource lists, and a Pod's effective requests and limits, on which admission, the scheduler and `why` must agree.
+//! Resource lists, and a Pod's effective requests and limits, on which admission, the scheduler and `trireme why` must
+//! agree.
 
 use std::collections::BTreeMap;
 
@@ -35,17 +36,17 @@ pub fn write(resources: &Resources) -> Value {
 }
 
 /// Adds amounts.
-pub fn add(total: &mut Resources, more: &Resources) {
-    for (name, amount) in more {
-        let sum = total.get(name).map_or_else(|| amount.clone(), |known| known.add(amount));
+pub fn add(total: &mut Resources, other: &Resources) {
+    for (name, amount) in other {
+        let sum = total.get(name).map_or_else(|| amount.clone(), |current| current.add(amount));
         total.insert(name.clone(), sum);
     }
 }
 
-fn maximum(total: &mut Resources, other: &Resources) {
+fn merge_max(total: &mut Resources, other: &Resources) {
     for (name, amount) in other {
         match total.get(name) {
-            Some(known) if known >= amount => {}
+            Some(current) if current >= amount => {}
             _ => _ = total.insert(name.clone(), amount.clone()),
         }
     }
@@ -54,73 +55,81 @@ fn maximum(total: &mut Resources, other: &Resources) {
 /// A Pod's effective `requests` or `limits`: the sum over its containers, or the peak during initialization if that is
 /// larger. Sidecars count towards both.
 #[must_use]
-pub fn of_pod(spec: &Value, which: &str) -> Resources {
-    total(spec, which, |container| read(&container["resources"][which]))
+pub fn of_pod(spec: &Value, field: &str) -> Resources {
+    total(spec, field, |container| read(&container["resources"][field]))
 }
 
-/// The same, plus the runtime overhead.
+/// Like [`of_pod`], plus the runtime overhead.
 #[must_use]
-pub fn of_pod_with_overhead(spec: &Value, which: &str) -> Resources {
-    with_overhead(of_pod(spec, which), spec, which)
+pub fn of_pod_with_overhead(spec: &Value, field: &str) -> Resources {
+    with_overhead(of_pod(spec, field), spec, field)
 }
 
 /// A Pod's resources, including the runtime overhead. During a resize, each container counts with the larger of its
 /// current and desired resources. If the resize is infeasible, the current ones count.
 #[must_use]
-pub fn taken_by_pod(pod: &Value, which: &str) -> Resources {
+pub fn effective_for_pod(pod: &Value, field: &str) -> Resources {
     let (spec, status) = (&pod["spec"], &pod["status"]);
-    let keeps = items(&status["conditions"])
+    let is_infeasible = items(&status["conditions"])
         .any(|condition| condition["type"] == "PodResizePending" && condition["reason"] == "Infeasible");
     let running = |name: &Value| {
-        let mut all = items(&status["containerStatuses"]).chain(items(&status["initContainerStatuses"]));
-        all.find(|running| running["name"] == *name && running["resources"].is_object())
+        let mut statuses = items(&status["containerStatuses"]).chain(items(&status["initContainerStatuses"]));
+        statuses.find(|running| running["name"] == *name && running["resources"].is_object())
     };
-    let taken = total(spec, which, |container| {
-        let wanted = read(&container["resources"][which]);
-        let Some(running) = running(&container["name"]) else { return wanted };
-        let mut amounts = if keeps { Resources::new() } else { wanted };
-        maximum(&mut amounts, &read(&running["resources"][which]));
-        if which == "requests" {
-            maximum(&mut amounts, &read(&running["allocatedResources"]));
+    let resources = total(spec, field, |container| {
+        let desired = read(&container["resources"][field]);
+        let Some(running) = running(&container["name"]) else { return desired };
+        let mut amounts = if is_infeasible { Resources::new() } else { desired };
+        merge_max(&mut amounts, &read(&running["resources"][field]));
+        if field == "requests" {
+            merge_max(&mut amounts, &read(&running["allocatedResources"]));
         }
         amounts
     });
-    with_overhead(taken, spec, which)
+    with_overhead(resources, spec, field)
 }
 
-/// Sums over the containers, using `of` for each one's resources.
-fn total(spec: &Value, which: &str, of: impl Fn(&Value) -> Resources) -> Resources {
+/// Sums over the containers, using `resources_of` for each one's resources.
+fn total(spec: &Value, field: &str, resources_of: impl Fn(&Value) -> Resources) -> Resources {
     let mut total = Resources::new();
     for container in items(&spec["containers"]) {
-        add(&mut total, &of(container));
+        add(&mut total, &resources_of(container));
     }
-    let (mut sidecars, mut initial) = (Resources::new(), Resources::new());
+    let (mut sidecars, mut init_peak) = (Resources::new(), Resources::new());
     for container in items(&spec["initContainers"]) {
-        let own = of(container);
-        let mut at_once = sidecars.clone();
-        add(&mut at_once, &own);
+        let resources = resources_of(container);
+        let mut concurrent = sidecars.clone();
+        add(&mut concurrent, &resources);
         if container["restartPolicy"] == "Always" {
-            add(&mut total, &own);
-            sidecars = at_once.clone();
+            add(&mut total, &resources);
+            sidecars = concurrent.clone();
         }
-        maximum(&mut initial, &at_once);
+        merge_max(&mut init_peak, &concurrent);
     }
-    maximum(&mut total, &initial);
-    for (name, amount) in read(&spec["resources"][which]) {
+    merge_max(&mut total, &init_peak);
+    for (name, amount) in read(&spec["resources"][field]) {
         total.insert(name, amount);
     }
     total
 }
 
-fn with_overhead(mut total: Resources, spec: &Value, which: &str) -> Resources {
+fn with_overhead(mut total: Resources, spec: &Value, field: &str) -> Resources {
     for (name, amount) in read(&spec["overhead"]) {
         // Overhead does not create a limit where there is none.
-        if which == "requests" || total.contains_key(&name) {
-            let sum = total.get(&name).map_or_else(|| amount.clone(), |known| known.add(&amount));
+        if field == "requests" || total.contains_key(&name) {
+            let sum = total.get(&name).map_or_else(|| amount.clone(), |current| current.add(&amount));
             total.insert(name, sum);
         }
     }
     total
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `effective_for_pod`")]
+pub fn taken_by_pod(pod: &Value, field: &str) -> Resources {
+    effective_for_pod(pod, field)
 }
 
 #[cfg(test)]
@@ -142,17 +151,17 @@ mod tests {
     #[test]
     fn a_resizing_pod_counts_the_larger_amount() {
         let cpu = |amount: &str| json!({"requests": {"cpu": amount}});
-        let pod = |wanted: &str, has: &str, conditions: Value| {
+        let pod = |desired: &str, actual: &str, conditions: Value| {
             json!({
-                "spec": {"containers": [{"name": "c", "resources": cpu(wanted)}], "overhead": {"cpu": "1m"}},
-                "status": {"conditions": conditions, "containerStatuses": [{"name": "c", "resources": cpu(has)}]},
+                "spec": {"containers": [{"name": "c", "resources": cpu(desired)}], "overhead": {"cpu": "1m"}},
+                "status": {"conditions": conditions, "containerStatuses": [{"name": "c", "resources": cpu(actual)}]},
             })
         };
-        let taken = |pod: &Value| taken_by_pod(pod, "requests")["cpu"].to_string();
-        assert_eq!(taken(&pod("200m", "100m", json!([]))), "201m");
-        assert_eq!(taken(&pod("100m", "200m", json!([]))), "201m");
-        let refused = json!([{"type": "PodResizePending", "status": "True", "reason": "Infeasible"}]);
-        assert_eq!(taken(&pod("200m", "100m", refused)), "101m");
-        assert!(taken_by_pod(&pod("200m", "100m", json!([])), "limits").is_empty());
+        let cpu_request = |pod: &Value| effective_for_pod(pod, "requests")["cpu"].to_string();
+        assert_eq!(cpu_request(&pod("200m", "100m", json!([]))), "201m");
+        assert_eq!(cpu_request(&pod("100m", "200m", json!([]))), "201m");
+        let infeasible = json!([{"type": "PodResizePending", "status": "True", "reason": "Infeasible"}]);
+        assert_eq!(cpu_request(&pod("200m", "100m", infeasible)), "101m");
+        assert!(effective_for_pod(&pod("200m", "100m", json!([])), "limits").is_empty());
     }
 }

@@ -1,7 +1,8 @@
 //! Maps an object to its shard. The workers and the API server, which fences their writes, share this function.
 //!
-//! A shard is a range of hashes. A namespaced object hashes by its namespace, which keeps owners and dependents together; a
-//! Namespace by its name; and any other cluster-scoped object by its UID. Clients select shards with a [`Selector`].
+//! A shard is a range of hashes. A namespaced object hashes by its namespace, which keeps owners and dependents
+//! together; a Namespace by its name; and any other cluster-scoped object by its UID. Clients select shards with a
+//! [`Selector`].
 //!
 //! A large shard is *split* into [`PARTS`] parts by the names of its keys, and each part has a lease of its own.
 
@@ -60,18 +61,18 @@ fn mix(mut hash: u64) -> u64 {
 
 /// An object's shard key. Empty for a cluster-scoped object without a UID, which is in no shard yet.
 #[must_use]
-pub fn place<'a>(resource: &GroupResource, object: &'a Value) -> &'a str {
-    Identity::of(object).place(resource)
+pub fn shard_key<'a>(resource: &GroupResource, object: &'a Value) -> &'a str {
+    Identity::of(object).shard_key(resource)
 }
 
 /// The fields that identify an object and determine its shard.
 #[derive(Debug, Clone, Copy)]
 pub struct Identity<'a> {
-    /// Its namespace; empty for a cluster-scoped object.
+    /// The object's namespace; empty for a cluster-scoped object.
     pub namespace: &'a str,
-    /// Its name.
+    /// The object's name.
     pub name: &'a str,
-    /// Its uid.
+    /// The object's UID.
     pub uid: &'a str,
 }
 
@@ -82,9 +83,9 @@ impl<'a> Identity<'a> {
         Self { namespace: meta::namespace(object), name: meta::name(object), uid: meta::uid(object) }
     }
 
-    /// As [`place`].
+    /// Like the free function [`shard_key`].
     #[must_use]
-    pub fn place(self, resource: &GroupResource) -> &'a str {
+    pub fn shard_key(self, resource: &GroupResource) -> &'a str {
         if resource.group.is_empty() && resource.resource == "namespaces" {
             return self.name;
         }
@@ -112,8 +113,8 @@ impl Range {
         if shard >= shards {
             return None;
         }
-        let at = |shard: u32| u128::from(shard) * END / u128::from(shards);
-        Some(Self { first: u64::try_from(at(shard)).ok()?, end: at(shard + 1) })
+        let boundary = |shard: u32| u128::from(shard) * END / u128::from(shards);
+        Some(Self { first: u64::try_from(boundary(shard)).ok()?, end: boundary(shard + 1) })
     }
 
     /// Whether it covers all objects, including those without a shard key.
@@ -122,10 +123,10 @@ impl Range {
         *self == Self::EVERYTHING
     }
 
-    /// Whether it contains a shard key from [`place`].
+    /// Whether it contains a shard key from [`shard_key`].
     #[must_use]
-    pub fn holds(&self, place: &str) -> bool {
-        self.is_everything() || (!place.is_empty() && self.contains(hash(place)))
+    pub fn contains_key(&self, key: &str) -> bool {
+        self.is_everything() || (!key.is_empty() && self.contains(hash(key)))
     }
 
     fn contains(&self, hash: u64) -> bool {
@@ -144,7 +145,31 @@ impl FromStr for Range {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let selector: Selector = text.parse()?;
-        selector.range().ok_or_else(|| Error::Selector(format!("{text:?} is no selector of one shard")))
+        selector.range().ok_or_else(|| Error::Selector(format!("{text:?} does not select exactly one shard")))
+    }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `shard_key`")]
+pub fn place<'a>(resource: &GroupResource, object: &'a Value) -> &'a str {
+    shard_key(resource, object)
+}
+
+impl<'a> Identity<'a> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `shard_key`")]
+    pub fn place(self, resource: &GroupResource) -> &'a str {
+        self.shard_key(resource)
+    }
+}
+
+impl Range {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `contains_key`")]
+    pub fn holds(&self, key: &str) -> bool {
+        self.contains_key(key)
     }
 }
 
@@ -156,7 +181,7 @@ mod tests {
 
     /// The published vectors of FNV-1a and of Murmur3's finalizer.
     #[test]
-    fn the_hash_is_the_known_one() {
+    fn hash_matches_published_vectors() {
         assert_eq!(hash(""), mix(0xcbf2_9ce4_8422_2325));
         assert_eq!(hash("a"), mix(0xaf63_dc4c_8601_ec8c));
         assert_eq!(hash("foobar"), mix(0x8594_4171_f739_67e8));
@@ -164,16 +189,16 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_in_exactly_one_shard_and_names_spread() {
+    fn keys_map_to_one_shard_and_spread_evenly() {
         let ranges: Vec<Range> = (0..64).map(|shard| Range::of(shard, 64).unwrap()).collect();
-        let mut keys = [0; 64];
+        let mut counts = [0; 64];
         for n in 0..6400 {
-            let place = format!("team-{n}");
-            let holders: Vec<usize> = (0..64).filter(|shard| ranges[*shard].holds(&place)).collect();
-            assert_eq!(holders.len(), 1, "{place}");
-            keys[holders[0]] += 1;
+            let key = format!("team-{n}");
+            let matching: Vec<usize> = (0..64).filter(|shard| ranges[*shard].contains_key(&key)).collect();
+            assert_eq!(matching.len(), 1, "{key}");
+            counts[matching[0]] += 1;
         }
-        assert!(keys.iter().all(|keys| (50..200).contains(keys)), "{keys:?}");
+        assert!(counts.iter().all(|counts| (50..200).contains(counts)), "{counts:?}");
         assert_eq!(Range::of(64, 64), None);
         assert_eq!(Range::of(0, 1), Some(Range::EVERYTHING));
         assert_eq!(Range::of(2, 3).unwrap().end, END);
@@ -181,21 +206,21 @@ mod tests {
 
     #[test]
     fn the_names_of_one_namespace_spread_over_all_parts() {
-        let mut keys = [0; PARTS as usize];
-        (0..100 * PARTS).for_each(|n| keys[part("default", &format!("web-{n}")).unwrap() as usize] += 1);
-        assert!(keys.iter().all(|keys| (60..140).contains(keys)), "{keys:?}");
+        let mut counts = [0; PARTS as usize];
+        (0..100 * PARTS).for_each(|n| counts[part("default", &format!("web-{n}")).unwrap() as usize] += 1);
+        assert!(counts.iter().all(|counts| (60..140).contains(counts)), "{counts:?}");
         assert_eq!(part("", "default"), None);
     }
 
     #[test]
-    fn a_selector_reads_as_it_is_written() {
+    fn range_round_trips_through_text() {
         assert_eq!(Range::EVERYTHING.to_string(), "namespaceRange('0x0000000000000000', '0x10000000000000000')");
         for range in [Range::EVERYTHING, Range::of(5, 64).unwrap()] {
             assert_eq!(range.to_string().parse::<Range>().unwrap(), range);
         }
-        let two = Selector::from(vec![Range::of(1, 64).unwrap(), Range::of(5, 64).unwrap()]).to_string();
-        for broken in ["", "namespaceRange('0x0000000000000000')", &two] {
-            assert!(broken.parse::<Range>().is_err(), "{broken}");
+        let two_shards = Selector::from(vec![Range::of(1, 64).unwrap(), Range::of(5, 64).unwrap()]).to_string();
+        for invalid in ["", "namespaceRange('0x0000000000000000')", &two_shards] {
+            assert!(invalid.parse::<Range>().is_err(), "{invalid}");
         }
     }
 
@@ -203,11 +228,11 @@ mod tests {
     fn the_shard_key_is_the_namespace_or_the_uid() {
         let resource = |group: &str, plural: &str| GroupResource::new(group, plural);
         let pod = json!({"metadata": {"name": "p", "namespace": "a", "uid": "u"}});
-        assert_eq!(place(&resource("", "pods"), &pod), "a");
+        assert_eq!(shard_key(&resource("", "pods"), &pod), "a");
         let node = json!({"metadata": {"name": "n", "uid": "u"}});
-        assert_eq!(place(&resource("", "nodes"), &node), "u");
-        assert_eq!(place(&resource("", "namespaces"), &node), "n");
-        assert!(!Range::of(0, 2).unwrap().holds("") && !Range::of(1, 2).unwrap().holds(""));
-        assert!(Range::EVERYTHING.holds(""));
+        assert_eq!(shard_key(&resource("", "nodes"), &node), "u");
+        assert_eq!(shard_key(&resource("", "namespaces"), &node), "n");
+        assert!(!Range::of(0, 2).unwrap().contains_key("") && !Range::of(1, 2).unwrap().contains_key(""));
+        assert!(Range::EVERYTHING.contains_key(""));
     }
 }

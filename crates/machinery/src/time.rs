@@ -1,4 +1,4 @@
-//! Times as Kubernetes writes them: RFC 3339 with whole seconds, and `MicroTime` with six digits more.
+//! Times as Kubernetes writes them: RFC 3339 with whole seconds, and `MicroTime` with six fractional digits.
 
 use jiff::tz::Offset;
 use jiff::{Timestamp, civil};
@@ -21,12 +21,12 @@ pub fn format_micro(at: Timestamp) -> String {
 
 /// Parses a time as Kubernetes does. Fractional seconds are accepted.
 pub fn parse(text: &str) -> Result<Timestamp, Error> {
-    Reader { all: text, rest: text, layout: LAYOUT }.time(false)
+    Reader { input: text, rest: text, layout: LAYOUT }.time(false)
 }
 
 /// Parses a `MicroTime` as Kubernetes does, with exactly six fractional digits.
 pub fn parse_micro(text: &str) -> Result<Timestamp, Error> {
-    Reader { all: text, rest: text, layout: MICRO_LAYOUT }.time(true)
+    Reader { input: text, rest: text, layout: MICRO_LAYOUT }.time(true)
 }
 
 /// The canonical form of a time, as Kubernetes returns it.
@@ -44,9 +44,9 @@ pub fn is_zero(at: Timestamp) -> bool {
     at.as_second() == -62_135_596_800 && at.subsec_nanosecond() == 0
 }
 
-/// Parses a text along Go's layout, so that its errors match Go's.
+/// Parses a text according to Go's layout, so that its errors match Go's.
 struct Reader<'a> {
-    all: &'a str,
+    input: &'a str,
     rest: &'a str,
     layout: &'static str,
 }
@@ -69,17 +69,17 @@ impl Reader<'_> {
         let nanosecond = if micro { self.micro_fraction()? } else { self.any_fraction() };
         let offset = self.offset()?;
         if !self.rest.is_empty() {
-            return Err(self.fault(&format!("extra text: {}", quote(self.rest))));
+            return Err(self.error(&format!("extra text: {}", quote(self.rest))));
         }
-        let last = if day >= 1 { civil::date(year as i16, month as i8, 1).days_in_month() } else { 0 };
-        if day < 1 || day > i32::from(last) {
-            return Err(self.fault("day out of range"));
+        let last_day = if day >= 1 { civil::date(year as i16, month as i8, 1).days_in_month() } else { 0 };
+        if day < 1 || day > i32::from(last_day) {
+            return Err(self.error("day out of range"));
         }
         civil::date(year as i16, month as i8, day as i8)
             .at(hour as i8, minute as i8, second as i8, nanosecond)
             .to_zoned(offset.to_time_zone())
             .map(|zoned| zoned.timestamp())
-            .map_err(|_| self.fault("day out of range"))
+            .map_err(|_| self.error("day out of range"))
     }
 
     fn digits(&mut self, count: usize, element: &str) -> Result<i32, Error> {
@@ -98,10 +98,10 @@ impl Reader<'_> {
         count: usize,
         element: &str,
         range: std::ops::RangeInclusive<i32>,
-        word: &str,
+        name: &str,
     ) -> Result<i32, Error> {
         let value = self.digits(count, element)?;
-        if range.contains(&value) { Ok(value) } else { Err(self.fault(&format!("{word} out of range"))) }
+        if range.contains(&value) { Ok(value) } else { Err(self.error(&format!("{name} out of range"))) }
     }
 
     fn literal(&mut self, literal: &str) -> Result<(), Error> {
@@ -157,10 +157,10 @@ impl Reader<'_> {
             _ => return Err(self.expected(ELEMENT)),
         };
         if hours > 24 {
-            return Err(self.fault("time zone offset hour out of range"));
+            return Err(self.error("time zone offset hour out of range"));
         }
         if minutes > 60 {
-            return Err(self.fault("time zone offset minute out of range"));
+            return Err(self.error("time zone offset minute out of range"));
         }
         let offset = Offset::from_seconds(sign * (hours * 3600 + minutes * 60)).map_err(|_| self.expected(ELEMENT))?;
         self.rest = &self.rest[6..];
@@ -170,15 +170,15 @@ impl Reader<'_> {
     fn expected(&self, element: &str) -> Error {
         Error::Time(format!(
             "parsing time {} as {}: cannot parse {} as {}",
-            quote(self.all),
+            quote(self.input),
             quote(self.layout),
             quote(self.rest),
             quote(element)
         ))
     }
 
-    fn fault(&self, what: &str) -> Error {
-        Error::Time(format!("parsing time {}: {what}", quote(self.all)))
+    fn error(&self, detail: &str) -> Error {
+        Error::Time(format!("parsing time {}: {detail}", quote(self.input)))
     }
 }
 
@@ -213,17 +213,17 @@ mod tests {
     // The expected values are from Go's `time.Parse`.
     #[test]
     fn accepts_what_go_accepts() {
-        let same = |text: &str| canonical(text).unwrap();
-        assert_eq!(same("2026-01-02T03:04:05.678+02:00"), "2026-01-02T01:04:05Z");
-        assert_eq!(same("2026-01-02T3:04:05Z"), "2026-01-02T03:04:05Z");
-        assert_eq!(same("2026-01-02T03:04:05,5Z"), "2026-01-02T03:04:05Z");
-        assert_eq!(same("2026-01-02T03:04:05+24:00"), "2026-01-01T03:04:05Z");
-        assert_eq!(same("2026-01-02T03:04:05+01:60"), "2026-01-02T01:04:05Z");
+        let normalize = |text: &str| canonical(text).unwrap();
+        assert_eq!(normalize("2026-01-02T03:04:05.678+02:00"), "2026-01-02T01:04:05Z");
+        assert_eq!(normalize("2026-01-02T3:04:05Z"), "2026-01-02T03:04:05Z");
+        assert_eq!(normalize("2026-01-02T03:04:05,5Z"), "2026-01-02T03:04:05Z");
+        assert_eq!(normalize("2026-01-02T03:04:05+24:00"), "2026-01-01T03:04:05Z");
+        assert_eq!(normalize("2026-01-02T03:04:05+01:60"), "2026-01-02T01:04:05Z");
         assert_eq!(canonical_micro("2026-01-02T03:04:05.678000Z").unwrap(), "2026-01-02T03:04:05.678000Z");
     }
 
     #[test]
-    fn errors_are_those_of_go() {
+    fn errors_match_go() {
         let error = |text: &str| parse(text).unwrap_err().to_string();
         assert_eq!(error("x"), r#"parsing time "x" as "2006-01-02T15:04:05Z07:00": cannot parse "x" as "2006""#);
         assert_eq!(
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn zones_are_spelled_exactly() {
+    fn zone_names_are_case_sensitive() {
         assert_eq!(zone("Asia/Tokyo").unwrap().to_offset(Timestamp::UNIX_EPOCH).seconds(), 9 * 3600);
         assert!(zone("UTC").is_some() && zone("asia/tokyo").is_none());
     }

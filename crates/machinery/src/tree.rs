@@ -4,12 +4,12 @@ use serde_json::{Map, Value};
 
 /// The value at `path`, if it exists.
 pub fn get<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Value> {
-    path.iter().try_fold(value, |value, step| value.get(step))
+    path.iter().try_fold(value, |value, key| value.get(key))
 }
 
 /// A mutable reference to the value at `path`.
 pub fn get_mut<'a>(value: &'a mut Value, path: &[&str]) -> Option<&'a mut Value> {
-    path.iter().try_fold(value, |value, step| value.get_mut(step))
+    path.iter().try_fold(value, |value, key| value.get_mut(key))
 }
 
 /// The string at `path`; empty if there is none.
@@ -51,7 +51,7 @@ pub fn map<'a>(value: &'a Value, path: &[&str]) -> Option<&'a Map<String, Value>
 pub fn ensure_map<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut Map<String, Value> {
     match path {
         [] => as_map(value),
-        [step, rest @ ..] => ensure_map(as_map(value).entry(*step).or_insert(Value::Null), rest),
+        [key, rest @ ..] => ensure_map(as_map(value).entry(*key).or_insert(Value::Null), rest),
     }
 }
 
@@ -61,7 +61,7 @@ fn as_map(value: &mut Value) -> &mut Map<String, Value> {
     }
     match value {
         Value::Object(map) => map,
-        _ => unreachable!("it was made a map above"),
+        _ => unreachable!("the value was replaced with a map above"),
     }
 }
 
@@ -69,8 +69,8 @@ fn as_map(value: &mut Value) -> &mut Map<String, Value> {
 pub fn set(value: &mut Value, path: &[&str], new: impl Into<Value>) {
     match path.split_last() {
         None => *value = new.into(),
-        Some((last, above)) => {
-            ensure_map(value, above).insert((*last).to_owned(), new.into());
+        Some((last, parents)) => {
+            ensure_map(value, parents).insert((*last).to_owned(), new.into());
         }
     }
 }
@@ -92,8 +92,8 @@ pub fn push(list: &mut Value, item: Value) {
 
 /// Removes and returns the value at `path`.
 pub fn remove(value: &mut Value, path: &[&str]) -> Option<Value> {
-    let (last, above) = path.split_last()?;
-    get_mut(value, above)?.as_object_mut()?.remove(*last)
+    let (last, parents) = path.split_last()?;
+    get_mut(value, parents)?.as_object_mut()?.remove(*last)
 }
 
 #[cfg(test)]

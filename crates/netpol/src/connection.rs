@@ -16,17 +16,23 @@ pub struct Connection<'a> {
 }
 
 impl Connection<'_> {
-    /// The policies that block the connection at the client (egress) or at the server (ingress); empty if it is allowed.
+    /// The policies that block the connection at the client (egress) or at the server (ingress); empty if it is
+    /// allowed.
     ///
-    /// Policies only add up: either one of those that isolate the Pod allows the connection, or all of them block it.
+    /// Policies are additive: either one of those that isolate the Pod allows the connection, or all of them block it.
     #[must_use]
-    pub fn blocked_by<'p>(&self, direction: Direction, policies: &'p [Policy], known: &Namespaces) -> Vec<&'p Policy> {
+    pub fn blocked_by<'p>(
+        &self,
+        direction: Direction,
+        policies: &'p [Policy],
+        namespaces: &Namespaces,
+    ) -> Vec<&'p Policy> {
         let (subject, peer) = match direction {
             Direction::Ingress => (self.to, self.from),
             Direction::Egress => (self.from, self.to),
         };
         let isolating: Vec<&Policy> = policies.iter().filter(|policy| policy.isolates(subject, direction)).collect();
-        let allows = |rule: &Rule| rule.allows_peer(peer, known) && rule.allows_port(self.to, self.port);
+        let allows = |rule: &Rule| rule.allows_peer(peer, namespaces) && rule.allows_port(self.to, self.port);
         let is_allowed = isolating.iter().filter_map(|policy| policy.rules(direction)).flatten().any(allows);
         // A Pod cannot be isolated from itself.
         if is_allowed || subject == peer { Vec::new() } else { isolating }
@@ -66,8 +72,8 @@ mod tests {
             let blocked_by = |direction| Connection { from, to, port }.blocked_by(direction, &policies, &namespaces);
             blocked_by(Direction::Ingress).is_empty() && blocked_by(Direction::Egress).is_empty()
         };
-        let all = [pod("x", "a", "10.0.0.1"), pod("y", "a", "10.0.1.1"), pod("y", "b", "10.0.1.2")];
-        all.iter().filter(is_allowed).map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
+        let candidates = [pod("x", "a", "10.0.0.1"), pod("y", "a", "10.0.1.1"), pod("y", "b", "10.0.1.2")];
+        candidates.iter().filter(is_allowed).map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect()
     }
 
     #[test]
@@ -103,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn policy_types_decide_the_direction_and_policies_add_up() {
+    fn policy_types_decide_the_direction_and_policies_are_additive() {
         let allowed = |specs: &[Value]| clients(specs, PortRange::single(Tcp, 80));
         assert!(allowed(&[json!({})]).is_empty());
         assert_eq!(allowed(&[json!({}), json!({"ingress": [{}]})]).len(), 3);

@@ -3,7 +3,7 @@
 //! The network agent compiles [`Policy`]s into firewall rules, and `trireme why` asks which of them block a
 //! [`Connection`]. Both use this crate, so that they read a policy in the same way.
 //!
-//! Parsing never fails. The API server validates policies; a part that is malformed all the same allows nothing.
+//! Parsing never fails. The API server validates policies, and any part that is still malformed allows nothing.
 
 mod addresses;
 mod connection;

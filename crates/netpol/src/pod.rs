@@ -39,8 +39,8 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// `None` for a Pod that policies neither isolate nor match: one on the host's network, whose traffic is its node's,
-    /// or a finished one, whose address may already belong to another Pod.
+    /// `None` for a Pod that policies neither isolate nor match: one on the host's network, whose traffic is its
+    /// node's, or a finished one, whose address may already belong to another Pod.
     #[must_use]
     pub fn parse(pod: &Value) -> Option<Self> {
         let is_finished = matches!(tree::text(pod, &["status", "phase"]), "Succeeded" | "Failed");
@@ -68,8 +68,9 @@ impl Pod {
     pub fn resolve(&self, port: &Port) -> Option<PortRange> {
         match port {
             Port::Numbered(range) => Some(*range),
-            Port::Named(protocol, wanted) => {
-                let found = self.named_ports.iter().find(|(name, port)| name == wanted && port.protocol == *protocol);
+            Port::Named(protocol, port_name) => {
+                let found =
+                    self.named_ports.iter().find(|(name, port)| name == port_name && port.protocol == *protocol);
                 found.map(|(_, port)| *port)
             }
         }

@@ -142,11 +142,12 @@ impl Peer {
 
     /// Whether `pod` is this peer.
     #[must_use]
-    pub fn matches(&self, pod: &Pod, known: &Namespaces) -> bool {
+    pub fn matches(&self, pod: &Pod, namespace_labels: &Namespaces) -> bool {
         match self {
             Self::InNamespace(namespace, pods) => pod.namespace == *namespace && pods.matches(&pod.labels),
             Self::AcrossNamespaces { namespaces, pods } => {
-                known.get(&pod.namespace).is_some_and(|labels| namespaces.matches(labels)) && pods.matches(&pod.labels)
+                namespace_labels.get(&pod.namespace).is_some_and(|labels| namespaces.matches(labels))
+                    && pods.matches(&pod.labels)
             }
             Self::Block(addresses) => pod.address.is_some_and(|address| addresses.contains(address)),
         }

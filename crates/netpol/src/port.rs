@@ -7,7 +7,7 @@ use trireme_machinery::tree;
 
 /// A transport protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub enum Protocol {
     Tcp,
     Udp,
@@ -39,7 +39,7 @@ impl fmt::Display for Protocol {
 
 /// An inclusive range of ports of one protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[allow(missing_docs, reason = "the names say it")]
+#[allow(missing_docs, reason = "the names are self-explanatory")]
 pub struct PortRange {
     pub protocol: Protocol,
     pub first: u16,
@@ -75,7 +75,7 @@ impl Port {
         let (first, last) = match (&port["port"], &port["endPort"]) {
             (Value::String(name), _) => return Some(Self::Named(protocol, name.clone())),
             (Value::Null, _) => (0, u16::MAX),
-            (only, Value::Null) => (number(only)?, number(only)?),
+            (single, Value::Null) => (number(single)?, number(single)?),
             (first, last) => (number(first)?, number(last)?),
         };
         (first <= last).then_some(Self::Numbered(PortRange { protocol, first, last }))

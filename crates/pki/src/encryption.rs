@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// Writes an `EncryptionConfiguration` with a new AES-256-GCM key named `key1`, unless the file exists.
-pub(crate) fn ensure(path: &Path) -> Result<(), Error> {
+pub(crate) fn ensure_config(path: &Path) -> Result<(), Error> {
     if path.exists() {
         return Ok(());
     }

@@ -18,7 +18,7 @@ pub(crate) enum Visibility {
     Secret,
 }
 
-/// Writes `content` beside `path`, syncs it, and renames it over `path`.
+/// Writes `content` to a temporary file next to `path`, syncs it, and renames it over `path`.
 pub(crate) fn write(path: &Path, content: &[u8], visibility: Visibility) -> Result<(), Error> {
     let mode = match visibility {
         Visibility::Public => 0o644,
@@ -35,7 +35,7 @@ pub(crate) fn write(path: &Path, content: &[u8], visibility: Visibility) -> Resu
         // A key lost in a power failure would be regenerated, and the data that it encrypted would be unreadable.
         path.parent()
             .filter(|directory| !directory.as_os_str().is_empty())
-            .map_or(Ok(()), |f| fs::File::open(f)?.sync_all())
+            .map_or(Ok(()), |directory| fs::File::open(directory)?.sync_all())
     };
     write().map_err(|e| Error::file(path, e))
 }

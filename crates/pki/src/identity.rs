@@ -2,7 +2,7 @@
 
 /// The CA that signs an identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum AuthorityName {
+pub enum CaName {
     /// `ca.crt`: API server, components, nodes, users.
     Cluster,
     /// `store-ca.crt`: store members and their clients.
@@ -11,7 +11,7 @@ pub enum AuthorityName {
     FrontProxy,
 }
 
-impl AuthorityName {
+impl CaName {
     /// All of them.
     pub const ALL: [Self; 3] = [Self::Cluster, Self::Store, Self::FrontProxy];
 
@@ -51,7 +51,7 @@ pub struct Identity {
     /// Stem of the files `<file>.crt` and `<file>.key`.
     pub file: String,
     /// The signing CA.
-    pub authority: AuthorityName,
+    pub authority: CaName,
     /// The subject's CN: the user name of a client.
     pub common_name: String,
     /// The subject's O: the group of a client.
@@ -63,10 +63,10 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn client(file: &str, authority: AuthorityName, common_name: &str, group: Option<&str>) -> Self {
+    fn client(file: &str, ca: CaName, common_name: &str, group: Option<&str>) -> Self {
         Self {
             file: file.to_owned(),
-            authority,
+            authority: ca,
             common_name: common_name.to_owned(),
             organization: group.map(str::to_owned),
             addresses: Vec::new(),
@@ -75,28 +75,28 @@ impl Identity {
     }
 
     fn server(file: &str, common_name: &str, addresses: Vec<String>) -> Self {
-        Self { addresses, usage: Usage::Server, ..Self::client(file, AuthorityName::Cluster, common_name, None) }
+        Self { addresses, usage: Usage::Server, ..Self::client(file, CaName::Cluster, common_name, None) }
     }
 
     /// The API server's serving certificate. The in-cluster names are added to `addresses`.
     #[must_use]
     pub fn apiserver(addresses: &[String], service_address: &str, cluster_domain: &str) -> Self {
-        let mut all: Vec<String> =
+        let mut names: Vec<String> =
             ["kubernetes", "kubernetes.default", "kubernetes.default.svc", "localhost"].map(str::to_owned).into();
-        all.push(format!("kubernetes.default.svc.{cluster_domain}"));
-        all.push("127.0.0.1".to_owned());
-        all.push(service_address.to_owned());
+        names.push(format!("kubernetes.default.svc.{cluster_domain}"));
+        names.push("127.0.0.1".to_owned());
+        names.push(service_address.to_owned());
         for address in addresses {
-            if !all.contains(address) {
-                all.push(address.clone());
+            if !names.contains(address) {
+                names.push(address.clone());
             }
         }
         Self {
             file: "apiserver".to_owned(),
-            authority: AuthorityName::Cluster,
+            authority: CaName::Cluster,
             common_name: "kube-apiserver".to_owned(),
             organization: None,
-            addresses: all,
+            addresses: names,
             usage: Usage::Server,
         }
     }
@@ -104,7 +104,7 @@ impl Identity {
     /// The API server as a client of the store.
     #[must_use]
     pub fn apiserver_store_client() -> Self {
-        Self::client("apiserver-store-client", AuthorityName::Store, "kube-apiserver-store-client", None)
+        Self::client("apiserver-store-client", CaName::Store, "kube-apiserver-store-client", None)
     }
 
     /// The API server as a client of kubelets (upstream's bootstrap binding allows the group `system:masters`).
@@ -112,7 +112,7 @@ impl Identity {
     pub fn apiserver_kubelet_client() -> Self {
         Self::client(
             "apiserver-kubelet-client",
-            AuthorityName::Cluster,
+            CaName::Cluster,
             "kube-apiserver-kubelet-client",
             Some("system:masters"),
         )
@@ -121,20 +121,20 @@ impl Identity {
     /// The API server in front of aggregated API servers.
     #[must_use]
     pub fn front_proxy_client() -> Self {
-        Self::client("front-proxy-client", AuthorityName::FrontProxy, "front-proxy-client", None)
+        Self::client("front-proxy-client", CaName::FrontProxy, "front-proxy-client", None)
     }
 
     /// A member of the store, to clients and to its peers.
     #[must_use]
     pub fn store_member(name: &str, addresses: &[String]) -> Self {
-        let mut all = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-        all.extend(addresses.iter().filter(|a| !all.contains(a)).cloned().collect::<Vec<_>>());
+        let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+        names.extend(addresses.iter().filter(|a| !names.contains(a)).cloned().collect::<Vec<_>>());
         Self {
             file: format!("store-{name}"),
-            authority: AuthorityName::Store,
+            authority: CaName::Store,
             common_name: name.to_owned(),
             organization: None,
-            addresses: all,
+            addresses: names,
             usage: Usage::Both,
         }
     }
@@ -142,14 +142,14 @@ impl Identity {
     /// A NATS server of the bus. The store's CA signs it, because only store members and API servers connect to it.
     #[must_use]
     pub fn bus(addresses: &[String]) -> Self {
-        let mut all = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
-        all.extend(addresses.iter().filter(|a| !all.contains(a)).cloned().collect::<Vec<_>>());
+        let mut names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
+        names.extend(addresses.iter().filter(|a| !names.contains(a)).cloned().collect::<Vec<_>>());
         Self {
             file: "bus".to_owned(),
-            authority: AuthorityName::Store,
+            authority: CaName::Store,
             common_name: "nats".to_owned(),
             organization: None,
-            addresses: all,
+            addresses: names,
             usage: Usage::Server,
         }
     }
@@ -157,49 +157,49 @@ impl Identity {
     /// The store's operator, for backups and etcdctl.
     #[must_use]
     pub fn operator() -> Self {
-        Self::client("operator", AuthorityName::Store, "operator", Some("operators"))
+        Self::client("operator", CaName::Store, "operator", Some("operators"))
     }
 
     /// `system:kube-scheduler`.
     #[must_use]
     pub fn scheduler() -> Self {
-        Self::client("scheduler", AuthorityName::Cluster, "system:kube-scheduler", None)
+        Self::client("scheduler", CaName::Cluster, "system:kube-scheduler", None)
     }
 
     /// `system:kube-controller-manager`.
     #[must_use]
     pub fn controllers() -> Self {
-        Self::client("controllers", AuthorityName::Cluster, "system:kube-controller-manager", None)
+        Self::client("controllers", CaName::Cluster, "system:kube-controller-manager", None)
     }
 
     /// `system:kube-proxy`.
     #[must_use]
     pub fn proxy() -> Self {
-        Self::client("proxy", AuthorityName::Cluster, "system:kube-proxy", Some("system:node-proxier"))
+        Self::client("proxy", CaName::Cluster, "system:kube-proxy", Some("system:node-proxier"))
     }
 
     /// `trireme:network`, the network agent of every node.
     #[must_use]
     pub fn network() -> Self {
-        Self::client("network", AuthorityName::Cluster, "trireme:network", None)
+        Self::client("network", CaName::Cluster, "trireme:network", None)
     }
 
     /// `system:kube-dns`.
     #[must_use]
     pub fn dns() -> Self {
-        Self::client("dns", AuthorityName::Cluster, "system:kube-dns", None)
+        Self::client("dns", CaName::Cluster, "system:kube-dns", None)
     }
 
     /// `trireme:local-path`, the volume provisioner of every node.
     #[must_use]
     pub fn local_path() -> Self {
-        Self::client("local-path", AuthorityName::Cluster, "trireme:local-path", None)
+        Self::client("local-path", CaName::Cluster, "trireme:local-path", None)
     }
 
     /// `trireme:metrics-server`, as a client of the API server and of kubelets.
     #[must_use]
     pub fn metrics_server() -> Self {
-        Self::client("metrics-server", AuthorityName::Cluster, "trireme:metrics-server", None)
+        Self::client("metrics-server", CaName::Cluster, "trireme:metrics-server", None)
     }
 
     /// The metrics server's serving certificate. The aggregator verifies the name of its Service.
@@ -212,16 +212,17 @@ impl Identity {
     /// `system:cloud-controller-manager`.
     #[must_use]
     pub fn cloud_controller() -> Self {
-        Self::client("cloud-controller", AuthorityName::Cluster, "system:cloud-controller-manager", None)
+        Self::client("cloud-controller", CaName::Cluster, "system:cloud-controller-manager", None)
     }
 
     /// `trireme:recorder`.
     #[must_use]
     pub fn recorder() -> Self {
-        Self::client("recorder", AuthorityName::Cluster, "trireme:recorder", None)
+        Self::client("recorder", CaName::Cluster, "trireme:recorder", None)
     }
 
-    /// The recorder's serving certificate: for its Service, and for the `addresses` to which API servers send audit events.
+    /// The recorder's serving certificate: for its Service, and for the `addresses` to which API servers send audit
+    /// events.
     #[must_use]
     pub fn recorder_serving(addresses: &[String]) -> Self {
         let name = "trireme-recorder.kube-system.svc".to_owned();
@@ -237,25 +238,20 @@ impl Identity {
     /// A node's kubelet as a client: `system:node:<name>` in `system:nodes`.
     #[must_use]
     pub fn kubelet(node: &str) -> Self {
-        Self::client(
-            &format!("kubelet-{node}"),
-            AuthorityName::Cluster,
-            &format!("system:node:{node}"),
-            Some("system:nodes"),
-        )
+        Self::client(&format!("kubelet-{node}"), CaName::Cluster, &format!("system:node:{node}"), Some("system:nodes"))
     }
 
     /// A node's kubelet as a server.
     #[must_use]
     pub fn kubelet_server(node: &str, addresses: &[String]) -> Self {
-        let mut all = vec![node.to_owned()];
-        all.extend(addresses.iter().cloned());
+        let mut names = vec![node.to_owned()];
+        names.extend(addresses.iter().cloned());
         Self {
             file: format!("kubelet-{node}-server"),
-            authority: AuthorityName::Cluster,
+            authority: CaName::Cluster,
             common_name: format!("system:node:{node}"),
             organization: Some("system:nodes".to_owned()),
-            addresses: all,
+            addresses: names,
             usage: Usage::Server,
         }
     }
@@ -269,6 +265,12 @@ impl Identity {
     /// A cluster user who authenticates by certificate.
     #[must_use]
     pub fn user(name: &str, group: Option<&str>) -> Self {
-        Self::client(&format!("user-{name}"), AuthorityName::Cluster, name, group)
+        Self::client(&format!("user-{name}"), CaName::Cluster, name, group)
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CaName`")]
+pub type AuthorityName = CaName;

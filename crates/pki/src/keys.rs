@@ -1,7 +1,7 @@
 //! Converts private keys to PKCS#8.
 //!
-//! kubeadm and older tools write PKCS#1 (`RSA PRIVATE KEY`) and SEC 1 (`EC PRIVATE KEY`), and openssl precedes the latter
-//! with the curve's parameters. The signer takes only PKCS#8 (`PRIVATE KEY`), which wraps either.
+//! kubeadm and older tools write PKCS#1 (`RSA PRIVATE KEY`) and SEC 1 (`EC PRIVATE KEY`), and openssl precedes the
+//! latter with the curve's parameters. The signer takes only PKCS#8 (`PRIVATE KEY`), which wraps either.
 
 use rcgen::KeyPair;
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
@@ -18,25 +18,25 @@ const P256: &[u64] = &[1, 2, 840, 10045, 3, 1, 7];
 pub fn private_key(kind: SectionKind, der: &[u8]) -> Option<Vec<u8>> {
     match kind {
         SectionKind::PrivateKey => Some(der.to_vec()),
-        SectionKind::RsaPrivateKey => Some(envelope(RSA, None, der)),
-        SectionKind::EcPrivateKey => Some(envelope(EC, Some(&curve(der)), der)),
+        SectionKind::RsaPrivateKey => Some(wrap_pkcs8(RSA, None, der)),
+        SectionKind::EcPrivateKey => Some(wrap_pkcs8(EC, Some(&named_curve(der)), der)),
         _ => None,
     }
 }
 
 /// The first private key of a PEM file.
-pub(crate) fn read(pem: &str) -> Result<KeyPair, rcgen::Error> {
+pub(crate) fn parse_pem(pem: &str) -> Result<KeyPair, rcgen::Error> {
     for section in <(SectionKind, Vec<u8>)>::pem_slice_iter(pem.as_bytes()) {
         let (kind, der) = section.map_err(|error| rcgen::Error::PemError(error.to_string()))?;
         if let Some(key) = private_key(kind, &der) {
             return KeyPair::try_from(key);
         }
     }
-    Err(rcgen::Error::PemError("there is no private key in it".to_owned()))
+    Err(rcgen::Error::PemError("no private key found".to_owned()))
 }
 
 /// PrivateKeyInfo (RFC 5208, 5).
-fn envelope(algorithm: &[u64], curve: Option<&ObjectIdentifier>, key: &[u8]) -> Vec<u8> {
+fn wrap_pkcs8(algorithm: &[u64], curve: Option<&ObjectIdentifier>, key: &[u8]) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
             writer.next().write_u8(0);
@@ -53,8 +53,8 @@ fn envelope(algorithm: &[u64], curve: Option<&ObjectIdentifier>, key: &[u8]) -> 
 }
 
 /// The curve that an ECPrivateKey names (RFC 5915, 3).
-fn curve(key: &[u8]) -> ObjectIdentifier {
-    let named = yasna::parse_der(key, |reader| {
+fn named_curve(key: &[u8]) -> ObjectIdentifier {
+    let parsed = yasna::parse_der(key, |reader| {
         reader.read_sequence(|reader| {
             reader.next().read_u8()?;
             reader.next().read_bytes()?;
@@ -63,7 +63,7 @@ fn curve(key: &[u8]) -> ObjectIdentifier {
             Ok(curve)
         })
     });
-    named.unwrap_or_else(|_| ObjectIdentifier::from_slice(P256))
+    parsed.unwrap_or_else(|_| ObjectIdentifier::from_slice(P256))
 }
 
 #[cfg(test)]
@@ -73,28 +73,28 @@ mod tests {
     use std::path::Path;
 
     use super::*;
-    use crate::{Authority, Identity};
+    use crate::{Ca, Identity};
 
     /// Keys from `openssl genrsa -traditional` and `openssl ecparam -genkey`, and their conversions by `openssl pkcs8
     /// -topk8`.
     #[test]
-    fn a_key_is_the_same_in_every_form() {
+    fn legacy_and_pkcs8_keys_are_equal() {
         for (name, old, new) in [
             ("RSA", include_str!("../testdata/rsa.key"), include_str!("../testdata/rsa.pkcs8.key")),
             ("P-384", include_str!("../testdata/ec.key"), include_str!("../testdata/ec.pkcs8.key")),
         ] {
-            assert_eq!(read(old).unwrap().public_key_raw(), read(new).unwrap().public_key_raw(), "{name}");
+            assert_eq!(parse_pem(old).unwrap().public_key_raw(), parse_pem(new).unwrap().public_key_raw(), "{name}");
         }
-        assert!(read(include_str!("../testdata/rsa.crt")).is_err());
+        assert!(parse_pem(include_str!("../testdata/rsa.crt")).is_err());
     }
 
     /// kubeadm's `ca.key` is PKCS#1.
     #[test]
-    fn a_kubeadm_ca_can_sign() {
-        let files = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
-        let authority = Authority::load(&files.join("rsa.crt"), &files.join("rsa.key")).unwrap();
+    fn kubeadm_ca_can_sign() {
+        let testdata = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
+        let ca = Ca::load(&testdata.join("rsa.crt"), &testdata.join("rsa.key")).unwrap();
         let dir = tempfile::tempdir().unwrap();
-        authority.issue(dir.path(), &Identity::user("ann", None)).unwrap();
+        ca.issue(dir.path(), &Identity::user("ann", None)).unwrap();
         let issued = std::fs::read(dir.path().join("user-ann.crt")).unwrap();
         let (_, issued) = x509_parser::pem::parse_x509_pem(&issued).unwrap();
         let (_, signer) = x509_parser::pem::parse_x509_pem(include_bytes!("../testdata/rsa.crt")).unwrap();

@@ -62,10 +62,10 @@ impl Kubeconfig {
 
 impl std::fmt::Display for Kubeconfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { cluster, server, authority, user, credentials } = self;
-        let authority = base64::engine::general_purpose::STANDARD.encode(authority);
+        let Self { cluster, server, authority: ca_data, user, credentials } = self;
+        let ca_data = base64::engine::general_purpose::STANDARD.encode(ca_data);
         writeln!(f, "apiVersion: v1\nkind: Config\nclusters:\n- name: {cluster}\n  cluster:")?;
-        writeln!(f, "    server: {server}\n    certificate-authority-data: {authority}")?;
+        writeln!(f, "    server: {server}\n    certificate-authority-data: {ca_data}")?;
         writeln!(f, "users:\n- name: {user}\n  user:")?;
         match credentials {
             Credentials::Token(token) => writeln!(f, "    token: {token}")?,
@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_written_and_not_shown() {
+    fn token_is_written_but_redacted_in_debug() {
         let config = Kubeconfig {
             cluster: "c".to_owned(),
             server: "https://s".to_owned(),

@@ -9,8 +9,8 @@ use std::{
 use rand::RngCore as _;
 
 use crate::{
-    Authority, AuthorityName, Error, Identity,
-    authority::key,
+    Ca, CaName, Error, Identity,
+    ca::load_or_generate_key,
     encryption,
     files::{self, Visibility},
 };
@@ -28,7 +28,7 @@ pub struct Pair {
 #[derive(Debug)]
 pub struct Pki {
     dir: PathBuf,
-    authorities: [Authority; 3],
+    cas: [Ca; 3],
 }
 
 impl Pki {
@@ -41,13 +41,12 @@ impl Pki {
         fs::create_dir_all(dir).map_err(|e| Error::file(dir, e))?;
         fs::set_permissions(dir, fs::Permissions::from_mode(0o700)).map_err(|e| Error::file(dir, e))?;
         let dir = dir.canonicalize().map_err(|e| Error::file(dir, e))?;
-        let [cluster, store, front_proxy] = AuthorityName::ALL;
-        let authorities =
-            [Authority::open(&dir, cluster)?, Authority::open(&dir, store)?, Authority::open(&dir, front_proxy)?];
-        let pki = Self { dir, authorities };
-        let signing = key(&pki.service_account_key())?;
-        files::write(&pki.service_account_public_key(), signing.public_key_pem().as_bytes(), Visibility::Public)?;
-        encryption::ensure(&pki.encryption_config())?;
+        let [cluster, store, front_proxy] = CaName::ALL;
+        let cas = [Ca::open(&dir, cluster)?, Ca::open(&dir, store)?, Ca::open(&dir, front_proxy)?];
+        let pki = Self { dir, cas };
+        let signing_key = load_or_generate_key(&pki.service_account_key())?;
+        files::write(&pki.service_account_public_key(), signing_key.public_key_pem().as_bytes(), Visibility::Public)?;
+        encryption::ensure_config(&pki.encryption_config())?;
         pki.ensure_admin_token()?;
         Ok(pki)
     }
@@ -57,7 +56,7 @@ impl Pki {
     /// # Errors
     /// A file cannot be read or written, or a name cannot be certified.
     pub fn issue(&self, identity: &Identity) -> Result<Pair, Error> {
-        self.authority(identity.authority).issue(&self.dir, identity)?;
+        self.ca(identity.authority).issue(&self.dir, identity)?;
         Ok(Pair {
             cert: self.dir.join(format!("{}.crt", identity.file)),
             key: self.dir.join(format!("{}.key", identity.file)),
@@ -66,24 +65,24 @@ impl Pki {
 
     /// One of the CAs.
     #[must_use]
-    pub fn authority(&self, name: AuthorityName) -> &Authority {
-        let [cluster, store, front_proxy] = &self.authorities;
+    pub fn ca(&self, name: CaName) -> &Ca {
+        let [cluster, store, front_proxy] = &self.cas;
         match name {
-            AuthorityName::Cluster => cluster,
-            AuthorityName::Store => store,
-            AuthorityName::FrontProxy => front_proxy,
+            CaName::Cluster => cluster,
+            CaName::Store => store,
+            CaName::FrontProxy => front_proxy,
         }
     }
 
     /// The path of a CA's certificate.
     #[must_use]
-    pub fn authority_file(&self, name: AuthorityName) -> PathBuf {
+    pub fn ca_file(&self, name: CaName) -> PathBuf {
         self.dir.join(format!("{}.crt", name.file()))
     }
 
     /// The path of a CA's key.
     #[must_use]
-    pub fn authority_key(&self, name: AuthorityName) -> PathBuf {
+    pub fn ca_key_file(&self, name: CaName) -> PathBuf {
         self.dir.join(format!("{}.key", name.file()))
     }
 
@@ -149,6 +148,28 @@ fn random_secret() -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
+// === Deprecated aliases ===
+
+impl Pki {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `ca`")]
+    pub fn authority(&self, name: CaName) -> &Ca {
+        self.ca(name)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `ca_file`")]
+    pub fn authority_file(&self, name: CaName) -> PathBuf {
+        self.ca_file(name)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `ca_key_file`")]
+    pub fn authority_key(&self, name: CaName) -> PathBuf {
+        self.ca_key_file(name)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -166,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_address_gets_a_new_certificate_with_the_same_key() {
+    fn new_address_reissues_with_the_same_key() {
         let dir = tempfile::tempdir().unwrap();
         let pki = Pki::open(dir.path()).unwrap();
         let first = pki.issue(&Identity::store_member("s1", &[])).unwrap();
@@ -187,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_carries_kubernetes_names() {
+    fn client_certificate_has_kubernetes_subject() {
         let dir = tempfile::tempdir().unwrap();
         let pair = Pki::open(dir.path()).unwrap().issue(&Identity::kubelet("n1")).unwrap();
         let pem = fs::read(&pair.cert).unwrap();

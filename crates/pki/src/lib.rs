@@ -14,7 +14,7 @@
 //!
 //! Invariants: private keys are written with mode 0600, each file atomically; nothing here talks to a network.
 
-mod authority;
+mod ca;
 mod encryption;
 mod error;
 mod files;
@@ -24,10 +24,15 @@ mod kubeconfig;
 mod layout;
 mod request;
 
-pub use authority::Authority;
+pub use ca::Ca;
 pub use error::Error;
-pub use identity::{AuthorityName, Identity, Usage};
+pub use identity::{CaName, Identity, Usage};
 pub use keys::private_key;
 pub use kubeconfig::{Credentials, Kubeconfig};
 pub use layout::{Pair, Pki};
-pub use request::{Name, Request, Terms};
+pub use request::{Name, Request, SigningOptions};
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {ca::Authority, identity::AuthorityName, request::Terms};

@@ -13,8 +13,8 @@ use x509_parser::prelude::{FromDer as _, GeneralName, ParsedExtension, X509Certi
 use yasna::models::{GeneralizedTime, ObjectIdentifier, UTCTime};
 use yasna::{DERWriter, Tag};
 
-use crate::authority::{CLOCK_SKEW, texts};
-use crate::{Authority, Error, Usage};
+use crate::ca::{CLOCK_SKEW, attribute_strings};
+use crate::{Ca, Error, Usage};
 
 /// A certificate with a shorter lifetime is backdated without expiring earlier.
 const SHORT_VALIDITY: Duration = Duration::from_secs(8 * 3600);
@@ -49,7 +49,7 @@ pub enum Name {
 
 /// A certificate's usages and lifetime.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Terms {
+pub struct SigningOptions {
     /// The extended key usage.
     pub usage: Usage,
     /// The digital signature key usage.
@@ -60,8 +60,8 @@ pub struct Terms {
     pub lasts: Duration,
 }
 
-fn request_error(why: impl Display) -> Error {
-    Error::Request(why.to_string())
+fn request_error(reason: impl Display) -> Error {
+    Error::Request(reason.to_string())
 }
 
 impl Request {
@@ -77,7 +77,8 @@ impl Request {
         let (_, request) = X509CertificationRequest::from_der(&block.contents).map_err(request_error)?;
         request.verify_signature().map_err(request_error)?;
         let info = &request.certification_request_info;
-        let read = |attributes| texts(attributes).ok_or_else(|| request_error("its subject cannot be read"));
+        let read =
+            |attributes| attribute_strings(attributes).ok_or_else(|| request_error("failed to decode the subject"));
         let names = request.requested_extensions().into_iter().flatten().filter_map(|extension| match extension {
             ParsedExtension::SubjectAlternativeName(names) => Some(&names.general_names),
             _ => None,
@@ -85,7 +86,7 @@ impl Request {
         Ok(Self {
             common_name: read(info.subject.iter_common_name().collect())?.pop().unwrap_or_default(),
             organizations: read(info.subject.iter_organization().collect())?,
-            names: names.flatten().filter_map(Name::of).collect(),
+            names: names.flatten().filter_map(Name::from_general_name).collect(),
             subject: info.subject.as_raw().to_vec(),
             key: info.subject_pki.raw.to_vec(),
         })
@@ -94,7 +95,7 @@ impl Request {
 
 impl Name {
     /// Other kinds of name are not certified.
-    fn of(name: &GeneralName<'_>) -> Option<Self> {
+    fn from_general_name(name: &GeneralName<'_>) -> Option<Self> {
         match name {
             GeneralName::IPAddress(bytes) => Some(Self::Address(bytes.to_vec())),
             GeneralName::DNSName(name) if name.is_ascii() => Some(Self::Dns((*name).to_owned())),
@@ -118,45 +119,45 @@ impl Name {
     }
 }
 
-impl Authority {
+impl Ca {
     /// Signs a request, and returns the certificate as PEM. The subject, key and names come from the request, and the
-    /// rest from `terms`.
+    /// rest from `options`.
     ///
     /// # Errors
     /// The CA's certificate has expired, or its key type cannot sign.
-    pub fn sign(&self, request: &Request, terms: &Terms) -> Result<String, Error> {
+    pub fn sign(&self, request: &Request, options: &SigningOptions) -> Result<String, Error> {
         let (_, block) = x509_parser::pem::parse_x509_pem(self.certificate().as_bytes()).map_err(request_error)?;
-        let own = block.parse_x509().map_err(request_error)?;
+        let ca_certificate = block.parse_x509().map_err(request_error)?;
         let now = OffsetDateTime::now_utc().truncate_to_second();
-        let begin = now - CLOCK_SKEW;
-        let end = if terms.lasts < SHORT_VALIDITY { now } else { begin } + terms.lasts;
-        let end = end.min(own.validity().not_after.to_datetime());
-        if end <= now {
+        let not_before = now - CLOCK_SKEW;
+        let not_after = if options.lasts < SHORT_VALIDITY { now } else { not_before } + options.lasts;
+        let not_after = not_after.min(ca_certificate.validity().not_after.to_datetime());
+        if not_after <= now {
             return Err(request_error("the CA certificate has expired"));
         }
-        let algorithm = algorithm(self.key())?;
-        let content = content(request, terms, &own, &algorithm, [begin, end]);
-        let signature = self.key().sign(&content).map_err(request_error)?;
+        let algorithm = signature_algorithm(self.key())?;
+        let tbs = tbs(request, options, &ca_certificate, &algorithm, [not_before, not_after]);
+        let signature = self.key().sign(&tbs).map_err(request_error)?;
         let certificate = yasna::construct_der(|writer| {
             writer.write_sequence(|writer| {
-                writer.next().write_der(&content);
+                writer.next().write_der(&tbs);
                 writer.next().write_der(&algorithm);
                 writer.next().write_bitvec_bytes(&signature, signature.len() * 8);
             });
         });
-        Ok(pem(&certificate))
+        Ok(encode_pem(&certificate))
     }
 }
 
 /// The key's signature algorithm (AlgorithmIdentifier, RFC 5280, 4.1.1.2).
-fn algorithm(key: &KeyPair) -> Result<Vec<u8>, Error> {
-    let known: [(_, &[u64], bool); 4] = [
+fn signature_algorithm(key: &KeyPair) -> Result<Vec<u8>, Error> {
+    let supported: [(_, &[u64], bool); 4] = [
         (&rcgen::PKCS_ECDSA_P256_SHA256, &[1, 2, 840, 10045, 4, 3, 2], false),
         (&rcgen::PKCS_ECDSA_P384_SHA384, &[1, 2, 840, 10045, 4, 3, 3], false),
         (&rcgen::PKCS_RSA_SHA256, &[1, 2, 840, 113_549, 1, 1, 11], true),
         (&rcgen::PKCS_ED25519, &[1, 3, 101, 112], false),
     ];
-    let (_, id, has_null) = known
+    let (_, id, has_null) = supported
         .into_iter()
         .find(|(algorithm, ..)| *algorithm == key.algorithm())
         .ok_or_else(|| request_error("the CA key has an unsupported type"))?;
@@ -171,26 +172,28 @@ fn algorithm(key: &KeyPair) -> Result<Vec<u8>, Error> {
 }
 
 /// The certificate without its signature (TBSCertificate, RFC 5280, 4.1).
-fn content(
+fn tbs(
     request: &Request,
-    terms: &Terms,
-    authority: &X509Certificate<'_>,
+    options: &SigningOptions,
+    ca: &X509Certificate<'_>,
     algorithm: &[u8],
-    times: [OffsetDateTime; 2],
+    validity: [OffsetDateTime; 2],
 ) -> Vec<u8> {
     yasna::construct_der(|writer| {
         writer.write_sequence(|writer| {
             writer.next().write_tagged(Tag::context(0), |writer| writer.write_u8(2));
             writer.next().write_bigint_bytes(&rand::random::<[u8; 16]>(), true);
             writer.next().write_der(algorithm);
-            writer.next().write_der(authority.subject().as_raw());
-            writer.next().write_sequence(|writer| times.into_iter().for_each(|time| write_time(writer.next(), time)));
+            writer.next().write_der(ca.subject().as_raw());
+            writer
+                .next()
+                .write_sequence(|writer| validity.into_iter().for_each(|time| write_time(writer.next(), time)));
             writer.next().write_der(&request.subject);
             writer.next().write_der(&request.key);
             writer.next().write_tagged(Tag::context(3), |writer| {
                 writer.write_sequence(|writer| {
-                    let mut add = |id, is_critical, value| extension(writer.next(), id, is_critical, value);
-                    extensions(request, terms, authority, &mut add);
+                    let mut add = |id, is_critical, value| write_extension(writer.next(), id, is_critical, value);
+                    add_extensions(request, options, ca, &mut add);
                 });
             });
         });
@@ -206,7 +209,7 @@ fn write_time(writer: DERWriter<'_>, time: OffsetDateTime) {
     }
 }
 
-fn extension(writer: DERWriter<'_>, id: u64, is_critical: bool, value: Vec<u8>) {
+fn write_extension(writer: DERWriter<'_>, id: u64, is_critical: bool, value: Vec<u8>) {
     writer.write_sequence(|writer| {
         writer.next().write_oid(&ObjectIdentifier::from_slice(&[2, 5, 29, id]));
         if is_critical {
@@ -217,10 +220,10 @@ fn extension(writer: DERWriter<'_>, id: u64, is_critical: bool, value: Vec<u8>) 
 }
 
 /// Adds extensions, each with the last number of its OID, whether it is critical, and its value.
-fn extensions(
+fn add_extensions(
     request: &Request,
-    terms: &Terms,
-    authority: &X509Certificate<'_>,
+    options: &SigningOptions,
+    ca: &X509Certificate<'_>,
     add: &mut dyn FnMut(u64, bool, Vec<u8>),
 ) {
     let sequence = |ids: &[&[u64]]| {
@@ -231,7 +234,7 @@ fn extensions(
         })
     };
     // The key usage bits, up to the last one that is set.
-    let bits = match (terms.signs, terms.enciphers) {
+    let bits = match (options.signs, options.enciphers) {
         (false, false) => None,
         (true, false) => Some((0x80, 1)),
         (signs, true) => Some((if signs { 0xa0 } else { 0x20 }, 3)),
@@ -243,7 +246,7 @@ fn extensions(
     add(
         37,
         false,
-        match terms.usage {
+        match options.usage {
             Usage::Client => sequence(&[client]),
             Usage::Server => sequence(&[server]),
             Usage::Both => sequence(&[server, client]),
@@ -251,7 +254,7 @@ fn extensions(
     );
     // Basic constraints: not a CA.
     add(19, true, sequence(&[]));
-    let identifier = authority.extensions().iter().find_map(|extension| match extension.parsed_extension() {
+    let identifier = ca.extensions().iter().find_map(|extension| match extension.parsed_extension() {
         ParsedExtension::SubjectKeyIdentifier(identifier) => Some(identifier.0),
         _ => None,
     });
@@ -267,27 +270,33 @@ fn extensions(
         let write = |writer: DERWriter<'_>| {
             writer.write_sequence(|writer| request.names.iter().for_each(|name| name.write(writer.next())));
         };
-        let is_nameless = request.common_name.is_empty() && request.organizations.is_empty();
-        add(17, is_nameless, yasna::construct_der(write));
+        let has_empty_subject = request.common_name.is_empty() && request.organizations.is_empty();
+        add(17, has_empty_subject, yasna::construct_der(write));
     }
 }
 
-fn pem(certificate: &[u8]) -> String {
+fn encode_pem(certificate: &[u8]) -> String {
     let text = STANDARD.encode(certificate);
     let mut pem = "-----BEGIN CERTIFICATE-----\n".to_owned();
-    for (at, letter) in text.chars().enumerate() {
+    for (at, character) in text.chars().enumerate() {
         if at > 0 && at.is_multiple_of(64) {
             pem.push('\n');
         }
-        pem.push(letter);
+        pem.push(character);
     }
     pem + "\n-----END CERTIFICATE-----\n"
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `SigningOptions`")]
+pub type Terms = SigningOptions;
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::AuthorityName;
+    use crate::CaName;
 
     /// Generated by `openssl req` for `/O=team-a/O=team-b/CN=jane`, with an alternative name of each kind.
     const REQUEST: &str = "-----BEGIN CERTIFICATE REQUEST-----
@@ -303,9 +312,9 @@ GQ==
 ";
 
     #[test]
-    fn the_certificate_matches_the_request() {
+    fn certificate_matches_the_request() {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::open(dir.path(), AuthorityName::Cluster).unwrap();
+        let ca = Ca::open(dir.path(), CaName::Cluster).unwrap();
         let request = Request::parse(REQUEST.as_bytes()).unwrap();
         assert_eq!(request.common_name, "jane");
         assert_eq!(request.organizations, ["team-a", "team-b"]);
@@ -318,14 +327,14 @@ GQ==
         assert_eq!(request.names, names);
 
         let year = Duration::from_secs(365 * 24 * 3600);
-        let terms = Terms { usage: Usage::Client, signs: true, enciphers: true, lasts: year };
-        let signed = authority.sign(&request, &terms).unwrap();
+        let options = SigningOptions { usage: Usage::Client, signs: true, enciphers: true, lasts: year };
+        let signed = ca.sign(&request, &options).unwrap();
         let (_, block) = x509_parser::pem::parse_x509_pem(signed.as_bytes()).unwrap();
         let certificate = block.parse_x509().unwrap();
-        let (_, own) = x509_parser::pem::parse_x509_pem(authority.certificate().as_bytes()).unwrap();
-        let own = own.parse_x509().unwrap();
-        certificate.verify_signature(Some(own.public_key())).unwrap();
-        assert_eq!(certificate.issuer(), own.subject());
+        let (_, ca_certificate) = x509_parser::pem::parse_x509_pem(ca.certificate().as_bytes()).unwrap();
+        let ca_certificate = ca_certificate.parse_x509().unwrap();
+        certificate.verify_signature(Some(ca_certificate.public_key())).unwrap();
+        assert_eq!(certificate.issuer(), ca_certificate.subject());
         assert_eq!(certificate.subject().to_string(), "O=team-a, O=team-b, CN=jane");
         assert_eq!(certificate.public_key().raw, request.key);
         let validity = certificate.validity();
@@ -336,34 +345,34 @@ GQ==
         let usage = certificate.extended_key_usage().unwrap().unwrap().value;
         assert!(usage.client_auth && !usage.server_auth);
         assert!(!certificate.is_ca());
-        let alternatives = certificate.subject_alternative_name().unwrap().unwrap().value;
-        assert_eq!(alternatives.general_names.iter().filter_map(Name::of).collect::<Vec<_>>(), names);
+        let sans = certificate.subject_alternative_name().unwrap().unwrap().value;
+        assert_eq!(sans.general_names.iter().filter_map(Name::from_general_name).collect::<Vec<_>>(), names);
     }
 
     #[test]
-    fn a_certificate_does_not_outlive_its_ca() {
+    fn certificate_does_not_outlive_its_ca() {
         let dir = tempfile::tempdir().unwrap();
-        let authority = Authority::open(dir.path(), AuthorityName::Cluster).unwrap();
+        let ca = Ca::open(dir.path(), CaName::Cluster).unwrap();
         let request = Request::parse(REQUEST.as_bytes()).unwrap();
-        let terms = |lasts| Terms { usage: Usage::Server, signs: true, enciphers: false, lasts };
-        let end = |pem: &str| {
+        let options = |lasts| SigningOptions { usage: Usage::Server, signs: true, enciphers: false, lasts };
+        let not_after = |pem: &str| {
             let (_, block) = x509_parser::pem::parse_x509_pem(pem.as_bytes()).unwrap();
             block.parse_x509().unwrap().validity().not_after.timestamp()
         };
-        let century = terms(Duration::from_secs(100 * 365 * 24 * 3600));
-        assert_eq!(end(&authority.sign(&request, &century).unwrap()), end(authority.certificate()));
+        let century = options(Duration::from_secs(100 * 365 * 24 * 3600));
+        assert_eq!(not_after(&ca.sign(&request, &century).unwrap()), not_after(ca.certificate()));
         // A short lifetime is not reduced by the allowance for clock skew.
         let now = OffsetDateTime::now_utc().unix_timestamp();
-        assert!(end(&authority.sign(&request, &terms(Duration::from_secs(600))).unwrap()) >= now + 600);
+        assert!(not_after(&ca.sign(&request, &options(Duration::from_secs(600))).unwrap()) >= now + 600);
     }
 
     #[test]
-    fn a_forged_request_is_rejected() {
+    fn rejects_a_forged_request() {
         let (_, block) = x509_parser::pem::parse_x509_pem(REQUEST.as_bytes()).unwrap();
         let at = block.contents.windows(4).position(|bytes| bytes == b"jane").unwrap();
         let mut forged = block.contents;
         forged[at..at + 4].copy_from_slice(b"root");
-        let text = pem(&forged);
+        let text = encode_pem(&forged);
         assert!(Request::parse(text.as_bytes()).unwrap_err().to_string().ends_with("must be CERTIFICATE REQUEST"));
         let text = text.replace(" CERTIFICATE-", " CERTIFICATE REQUEST-");
         assert!(Request::parse(text.as_bytes()).is_err());

@@ -13,8 +13,8 @@ use crate::Error;
 /// The flags that every service takes.
 #[derive(Clone, Debug, Args)]
 pub struct CommonArgs {
-    /// YAML file that maps flag names to values, or the component's configuration kind if it has one. The command line
-    /// takes precedence.
+    /// YAML file that maps flag names to values, or a KubeletConfiguration or KubeProxyConfiguration for those two
+    /// services. The command line takes precedence, except over a KubeProxyConfiguration.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// OTLP/gRPC endpoint of the trace collector. Without it, no spans are exported.
@@ -26,14 +26,14 @@ pub struct CommonArgs {
     /// Log format: text or json.
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
-    /// Log verbosity: 0 for operators, 4 for debugging, 6 for everything.
+    /// Log verbosity: 0 for normal operation, 4 for debugging, 6 for everything.
     #[arg(short = 'v', long = "v", value_name = "LEVEL", default_value_t = 0)]
     pub verbosity: u8,
     /// Address for /livez, /readyz, /metrics and /debug/spans.
     #[arg(long, value_name = "ADDRESS")]
     pub health_bind_address: Option<String>,
     /// Number of runtime threads, and of HTTPS threads in the API server.
-    #[arg(long, value_name = "N", default_value_t = threads(), hide = true)]
+    #[arg(long, value_name = "N", default_value_t = default_threads(), hide = true)]
     pub worker_threads: usize,
     /// Timeout of a graceful shutdown.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration, hide = true)]
@@ -49,7 +49,7 @@ impl Default for CommonArgs {
             log_format: LogFormat::Text,
             verbosity: 0,
             health_bind_address: None,
-            worker_threads: threads(),
+            worker_threads: default_threads(),
             shutdown_timeout: Duration::from_secs(10),
         }
     }
@@ -76,7 +76,7 @@ impl CommonArgs {
 }
 
 /// The default number of threads for this process's cores.
-fn threads() -> usize {
+fn default_threads() -> usize {
     threads_for(std::thread::available_parallelism().map_or(1, usize::from))
 }
 
@@ -93,9 +93,9 @@ fn threads_for(cores: usize) -> usize {
 /// # Errors
 /// The configuration file cannot be read or is not a mapping of flags.
 pub fn parse<A: Parser>() -> Result<A, Error> {
-    let line: Vec<OsString> = std::env::args_os().collect();
+    let argv: Vec<OsString> = std::env::args_os().collect();
     let mut command = A::command().args_override_self(true);
-    let mut matches = command.try_get_matches_from_mut(with_config(line)?).unwrap_or_else(|error| error.exit());
+    let mut matches = command.try_get_matches_from_mut(with_config(argv)?).unwrap_or_else(|error| error.exit());
     A::from_arg_matches_mut(&mut matches).or_else(|error| error.format(&mut command).exit())
 }
 
@@ -103,24 +103,24 @@ pub fn parse<A: Parser>() -> Result<A, Error> {
 ///
 /// # Errors
 /// The file cannot be read or is not a mapping of flags.
-pub fn with_config(line: Vec<OsString>) -> Result<Vec<OsString>, Error> {
-    let Some(path) = config_path(&line) else { return Ok(line) };
+pub fn with_config(argv: Vec<OsString>) -> Result<Vec<OsString>, Error> {
+    let Some(path) = config_path(&argv) else { return Ok(argv) };
     let text = std::fs::read_to_string(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
     let malformed = |reason: String| Error::Content { path: path.clone(), reason };
     let file: serde_json::Value = serde_saphyr::from_str(&text).map_err(|error| malformed(error.to_string()))?;
     let flags = match file {
         serde_json::Value::Object(flags) => flags,
-        serde_json::Value::Null => return Ok(line),
-        _ => return Err(malformed("a mapping from flag names to values was expected".to_owned())),
+        serde_json::Value::Null => return Ok(argv),
+        _ => return Err(malformed("expected a mapping from flag names to values".to_owned())),
     };
     if flags.contains_key("kind") {
-        return Ok(line);
+        return Ok(argv);
     }
-    let given: BTreeSet<String> = line.iter().filter_map(|word| flag_name(word.to_str()?)).collect();
-    let mut out = Vec::with_capacity(line.len() + flags.len());
-    out.extend(line.first().cloned());
+    let explicit: BTreeSet<String> = argv.iter().filter_map(|arg| flag_name(arg.to_str()?)).collect();
+    let mut out = Vec::with_capacity(argv.len() + flags.len());
+    out.extend(argv.first().cloned());
     for (name, value) in flags {
-        if given.contains(&name) {
+        if explicit.contains(&name) {
             continue;
         }
         let values = match value {
@@ -131,33 +131,33 @@ pub fn with_config(line: Vec<OsString>) -> Result<Vec<OsString>, Error> {
             let value = match value {
                 serde_json::Value::String(text) => text,
                 serde_json::Value::Bool(_) | serde_json::Value::Number(_) => value.to_string(),
-                _ => return Err(malformed(format!("{name}: a string, number, boolean or list of them was expected"))),
+                _ => return Err(malformed(format!("{name}: expected a string, number, boolean or list of them"))),
             };
             out.push(format!("--{name}={value}").into());
         }
     }
-    out.extend(line.into_iter().skip(1));
+    out.extend(argv.into_iter().skip(1));
     Ok(out)
 }
 
-fn config_path(line: &[OsString]) -> Option<PathBuf> {
-    let mut words = line.iter().skip(1);
-    while let Some(word) = words.next() {
-        if word == "--config" {
-            return words.next().map(PathBuf::from);
+fn config_path(argv: &[OsString]) -> Option<PathBuf> {
+    let mut args = argv.iter().skip(1);
+    while let Some(arg) = args.next() {
+        if arg == "--config" {
+            return args.next().map(PathBuf::from);
         }
-        if let Some(path) = word.to_str().and_then(|word| word.strip_prefix("--config=")) {
+        if let Some(path) = arg.to_str().and_then(|arg| arg.strip_prefix("--config=")) {
             return Some(PathBuf::from(path));
         }
     }
     None
 }
 
-fn flag_name(word: &str) -> Option<String> {
-    if word.starts_with("-v") && !word.starts_with("--") {
+fn flag_name(arg: &str) -> Option<String> {
+    if arg.starts_with("-v") && !arg.starts_with("--") {
         return Some("v".to_owned());
     }
-    let name = word.strip_prefix("--")?;
+    let name = arg.strip_prefix("--")?;
     Some(name.split('=').next().unwrap_or(name).to_owned())
 }
 
@@ -171,21 +171,21 @@ fn parse_ratio(text: &str) -> Result<f64, String> {
 /// # Errors
 /// The duration is malformed or negative.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let bad = || format!("invalid duration {text:?}");
+    let invalid = || format!("invalid duration {text:?}");
     if text == "0" {
         return Ok(Duration::ZERO);
     }
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest.is_empty() {
-        return Err(bad());
+        return Err(invalid());
     }
     let mut total = Duration::ZERO;
     while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(bad)?;
+        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').ok_or_else(invalid)?;
         let (number, tail) = rest.split_at(digits);
         let unit = tail.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(tail.len());
         let (unit, tail) = tail.split_at(unit);
-        let number: f64 = number.parse().map_err(|_| bad())?;
+        let number: f64 = number.parse().map_err(|_| invalid())?;
         let seconds = match unit {
             "ns" => 1e-9,
             "us" | "µs" | "μs" => 1e-6,
@@ -193,10 +193,10 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             "s" => 1.0,
             "m" => 60.0,
             "h" => 3600.0,
-            _ => return Err(bad()),
+            _ => return Err(invalid()),
         };
-        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| bad())?;
-        total = total.checked_add(part).ok_or_else(bad)?;
+        let part = Duration::try_from_secs_f64(number * seconds).map_err(|_| invalid())?;
+        total = total.checked_add(part).ok_or_else(invalid)?;
         rest = tail;
     }
     Ok(total)
@@ -216,9 +216,9 @@ mod tests {
         period: Duration,
     }
 
-    fn parse(words: &[&str]) -> Flags {
-        let line = std::iter::once("x").chain(words.iter().copied()).map(OsString::from).collect();
-        Flags::parse_from(with_config(line).unwrap())
+    fn parse(args: &[&str]) -> Flags {
+        let argv = std::iter::once("x").chain(args.iter().copied()).map(OsString::from).collect();
+        Flags::parse_from(with_config(argv).unwrap())
     }
 
     #[test]
@@ -240,9 +240,9 @@ mod tests {
     }
 
     #[test]
-    fn there_are_as_many_threads_as_cores() {
+    fn the_default_thread_count_follows_the_cores() {
         assert_eq!([1, 2, 8, 128].map(threads_for), [2, 2, 8, 16]);
-        assert_eq!(parse(&[]).common.worker_threads, threads());
+        assert_eq!(parse(&[]).common.worker_threads, default_threads());
         assert_eq!(parse(&["--worker-threads=64"]).common.worker_threads, 64);
     }
 
@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn a_component_configuration_is_left_alone() {
+    fn a_component_configuration_is_not_read_as_flags() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("kubelet.yaml");
         std::fs::write(&file, "kind: KubeletConfiguration\nmaxPods: 3\n").unwrap();
@@ -277,11 +277,11 @@ mod tests {
     fn an_invalid_config_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("flags.yaml");
-        let line = || vec![OsString::from("x"), OsString::from("--config"), file.clone().into()];
-        assert!(matches!(with_config(line()), Err(Error::Read { .. })));
+        let argv = || vec![OsString::from("x"), OsString::from("--config"), file.clone().into()];
+        assert!(matches!(with_config(argv()), Err(Error::Read { .. })));
         std::fs::write(&file, "- a\n").unwrap();
-        assert!(matches!(with_config(line()), Err(Error::Content { .. })));
+        assert!(matches!(with_config(argv()), Err(Error::Content { .. })));
         std::fs::write(&file, "server: {a: b}\n").unwrap();
-        assert!(matches!(with_config(line()), Err(Error::Content { .. })));
+        assert!(matches!(with_config(argv()), Err(Error::Content { .. })));
     }
 }

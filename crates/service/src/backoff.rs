@@ -36,7 +36,7 @@ impl Backoff {
     }
 
     /// Records a failure and returns the delay.
-    pub fn wait(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         let delay = self.delay_after(self.failures);
         self.failures = self.failures.saturating_add(1);
         delay.saturating_add(delay.mul_f64(self.jitter * rand::random::<f64>()))
@@ -82,7 +82,7 @@ mod tests {
     fn jitter_adds_at_most_its_fraction() {
         let delay = Duration::from_secs(4);
         let mut backoff = Backoff::new(delay, delay);
-        let delays: Vec<_> = (0..100).map(|_| backoff.wait()).collect();
+        let delays: Vec<_> = (0..100).map(|_| backoff.next_delay()).collect();
         assert!(delays.iter().all(|jittered| (delay..=Duration::from_secs(5)).contains(jittered)), "{delays:?}");
         assert!(delays.iter().any(|jittered| *jittered != delays[0]));
     }
@@ -91,8 +91,8 @@ mod tests {
     fn a_backoff_grows_by_its_factor_until_it_is_reset() {
         let mut backoff =
             Backoff::new(Duration::from_secs(2), Duration::from_secs(5)).with_factor(1.5).with_jitter(0.0);
-        assert_eq!([(); 4].map(|()| backoff.wait().as_millis()), [2000, 3000, 4500, 5000]);
+        assert_eq!([(); 4].map(|()| backoff.next_delay().as_millis()), [2000, 3000, 4500, 5000]);
         backoff.reset();
-        assert_eq!(backoff.wait(), Duration::from_secs(2));
+        assert_eq!(backoff.next_delay(), Duration::from_secs(2));
     }
 }

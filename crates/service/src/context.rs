@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
+use crate::endpoints;
 use crate::health::Health;
-use crate::pages;
 use crate::tasks::{OnPanic, Tasks};
 use crate::{CommonArgs, Error};
 
@@ -22,7 +22,7 @@ pub struct Context {
     /// The service's health checks.
     pub health: Health,
     /// The service's additional endpoints.
-    pub pages: pages::Own,
+    pub pages: endpoints::DebugEndpoints,
     /// The service's background tasks.
     pub tasks: Tasks,
 }
@@ -33,24 +33,38 @@ impl Context {
     pub fn new(name: &'static str, args: CommonArgs) -> Self {
         let shutdown = CancellationToken::new();
         let (health, tasks) = (Health::new(shutdown.clone()), Tasks::new(shutdown.clone()));
-        Self { name, args, health, pages: pages::Own::default(), tasks, shutdown }
+        Self { name, args, health, pages: endpoints::DebugEndpoints::default(), tasks, shutdown }
     }
 
-    /// Serves the endpoints of [`pages`] in the background, at `--health-bind-address` or else `address`, with TLS if
-    /// given. An empty address or `0` disables them. Returns the bound address.
+    /// Serves the endpoints of [`endpoints`] in the background, at `--health-bind-address` or else `address`, with TLS
+    /// if given. An empty address or `0` disables them. Returns the bound address.
     ///
     /// # Errors
     /// The address cannot be bound.
-    pub async fn serve_pages(&self, address: &str, tls: Option<pages::Tls>) -> Result<Option<SocketAddr>, Error> {
+    pub async fn serve_endpoints(
+        &self,
+        address: &str,
+        tls: Option<endpoints::Tls>,
+    ) -> Result<Option<SocketAddr>, Error> {
         let address = self.args.health_bind_address.as_deref().unwrap_or(address);
         if address.is_empty() || address == "0" {
             return Ok(None);
         }
-        let failed = |source| Error::Listen { address: address.to_owned(), source };
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let local = listener.local_addr().map_err(failed)?;
-        let server = pages::serve(listener, tls, self.health.clone(), self.pages.clone(), self.shutdown.clone());
+        let listen_error = |source| Error::Listen { address: address.to_owned(), source };
+        let listener = TcpListener::bind(address).await.map_err(listen_error)?;
+        let local = listener.local_addr().map_err(listen_error)?;
+        let server = endpoints::serve(listener, tls, self.health.clone(), self.pages.clone(), self.shutdown.clone());
         self.tasks.spawn("pages", OnPanic::Log, server);
         Ok(Some(local))
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Context {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `serve_endpoints`")]
+    pub async fn serve_pages(&self, address: &str, tls: Option<endpoints::Tls>) -> Result<Option<SocketAddr>, Error> {
+        self.serve_endpoints(address, tls).await
     }
 }

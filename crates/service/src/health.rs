@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 
-use crate::pages::Page;
+use crate::endpoints::EndpointResponse;
 
 /// The timeout of a check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -52,11 +52,11 @@ impl Health {
     pub fn new(shutdown: CancellationToken) -> Self {
         let health = Self { checks: Arc::default() };
         health.add("ping", Scope::Live, || async { Ok(()) });
-        let down = Arc::new(AtomicBool::new(false));
+        let shutting_down = Arc::new(AtomicBool::new(false));
         health.add("shutdown", Scope::Ready, move || {
-            down.fetch_or(shutdown.is_cancelled(), Ordering::Relaxed);
-            let down = down.load(Ordering::Relaxed);
-            async move { if down { Err("process is shutting down".to_owned()) } else { Ok(()) } }
+            shutting_down.fetch_or(shutdown.is_cancelled(), Ordering::Relaxed);
+            let shutting_down = shutting_down.load(Ordering::Relaxed);
+            async move { if shutting_down { Err("process is shutting down".to_owned()) } else { Ok(()) } }
         });
         health
     }
@@ -84,30 +84,30 @@ impl Health {
         let flag = Flag { state: Arc::new(RwLock::new(Err("not yet".to_owned()))) };
         let state = Arc::clone(&flag.state);
         self.add(name, scope, move || {
-            let answer = state.read().clone();
-            async move { answer }
+            let result = state.read().clone();
+            async move { result }
         });
         flag
     }
 
     /// Whether all checks of `/readyz` pass.
     pub async fn ready(&self) -> bool {
-        self.page("readyz", None, "").await.is_some_and(|page| page.status == 200)
+        self.respond("readyz", None, "").await.is_some_and(|response| response.status == 200)
     }
 
     /// Serves `/livez`, `/readyz` or `/healthz`, including `/livez/<check>`. Returns `None` for other paths.
-    pub async fn answer(&self, path: &str, query: &str) -> Option<Page> {
+    pub async fn handle(&self, path: &str, query: &str) -> Option<EndpointResponse> {
         let path = path.strip_prefix('/')?;
-        let (page, check) = match path.split_once('/') {
-            Some((page, "")) => (page, None),
-            Some((page, check)) => (page, Some(check)),
+        let (endpoint, check) = match path.split_once('/') {
+            Some((endpoint, "")) => (endpoint, None),
+            Some((endpoint, check)) => (endpoint, Some(check)),
             None => (path, None),
         };
-        self.page(page, check, query).await
+        self.respond(endpoint, check, query).await
     }
 
-    async fn page(&self, page: &str, check: Option<&str>, query: &str) -> Option<Page> {
-        let live_only = match page {
+    async fn respond(&self, endpoint: &str, check: Option<&str>, query: &str) -> Option<EndpointResponse> {
+        let live_only = match endpoint {
             "livez" | "healthz" => true,
             "readyz" => false,
             _ => return None,
@@ -117,11 +117,11 @@ impl Health {
         if let Some(name) = check {
             let entry = checks.into_iter().find(|entry| entry.name == name)?;
             return Some(match entry.run().await {
-                Ok(()) => Page::text(200, "ok"),
-                Err(error) => Page::text(500, format!("internal server error: {error}\n")),
+                Ok(()) => EndpointResponse::text(200, "ok"),
+                Err(error) => EndpointResponse::text(500, format!("internal server error: {error}\n")),
             });
         }
-        Some(summary(page, &checks, query).await)
+        Some(summary(endpoint, &checks, query).await)
     }
 }
 
@@ -133,7 +133,7 @@ impl Entry {
     }
 }
 
-async fn summary(page: &str, checks: &[Entry], query: &str) -> Page {
+async fn summary(endpoint: &str, checks: &[Entry], query: &str) -> EndpointResponse {
     let query: Vec<(String, String)> =
         url::form_urlencoded::parse(query.as_bytes()).map(|(k, v)| (k.into_owned(), v.into_owned())).collect();
     // As upstream, each value is a single name.
@@ -162,13 +162,13 @@ async fn summary(page: &str, checks: &[Entry], query: &str) -> Page {
         lines += &format!("warn: some health checks cannot be excluded: no matches for {}\n", names.join(","));
     }
     if !failed.is_empty() {
-        tracing::debug!(page, failed = failed.join("; "), "health check failed");
-        return Page::text(500, format!("{lines}{page} check failed\n"));
+        tracing::debug!(endpoint, failed = failed.join("; "), "health check failed");
+        return EndpointResponse::text(500, format!("{lines}{endpoint} check failed\n"));
     }
     if values(&query, "verbose").next().is_some() {
-        Page::text(200, format!("{lines}{page} check passed\n"))
+        EndpointResponse::text(200, format!("{lines}{endpoint} check passed\n"))
     } else {
-        Page::text(200, "ok")
+        EndpointResponse::text(200, "ok")
     }
 }
 
@@ -185,8 +185,8 @@ impl Flag {
     }
 
     /// The check fails from now on.
-    pub fn fail(&self, why: impl Into<String>) {
-        *self.state.write() = Err(why.into());
+    pub fn fail(&self, reason: impl Into<String>) {
+        *self.state.write() = Err(reason.into());
     }
 
     /// Whether the check currently passes.
@@ -202,13 +202,23 @@ impl std::fmt::Debug for Health {
     }
 }
 
+// === Deprecated aliases ===
+
+impl Health {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `handle`")]
+    pub async fn answer(&self, path: &str, query: &str) -> Option<EndpointResponse> {
+        self.handle(path, query).await
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     async fn get(health: &Health, path: &str, query: &str) -> (u16, String) {
-        let page = health.answer(path, query).await.unwrap();
-        (page.status, page.body)
+        let response = health.handle(path, query).await.unwrap();
+        (response.status, response.body)
     }
 
     #[tokio::test]
@@ -256,7 +266,7 @@ mod tests {
         shutdown.cancel();
         assert!(!health.ready().await);
         assert_eq!(get(&health, "/healthz", "").await.0, 200);
-        assert!(health.answer("/livez/unknown", "").await.is_none());
-        assert!(health.answer("/api", "").await.is_none());
+        assert!(health.handle("/livez/unknown", "").await.is_none());
+        assert!(health.handle("/api", "").await.is_none());
     }
 }

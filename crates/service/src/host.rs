@@ -21,8 +21,8 @@ pub fn hostname() -> Result<String, Error> {
 ///
 /// # Errors
 /// Those of [`hostname`], if no name is given.
-pub fn node_name(given: Option<&str>) -> Result<String, Error> {
-    let name = match given.map(str::trim).filter(|name| !name.is_empty()) {
+pub fn node_name(name_override: Option<&str>) -> Result<String, Error> {
+    let name = match name_override.map(str::trim).filter(|name| !name.is_empty()) {
         Some(name) => name.to_owned(),
         None => hostname()?,
     };
@@ -41,10 +41,10 @@ fn read_hostname(path: &Path) -> Result<String, Error> {
 /// The address to advertise: the one from a flag, or else the bound address, or else the default route's source
 /// address.
 #[must_use]
-pub fn reachable_address(named: Option<IpAddr>, bound: IpAddr) -> Option<IpAddr> {
-    let named = named.filter(|address| !address.is_unspecified());
-    let listens = || (!bound.is_unspecified() && !bound.is_loopback()).then_some(bound);
-    named.or_else(listens).or_else(|| default_source_address(bound))
+pub fn reachable_address(advertised: Option<IpAddr>, bound: IpAddr) -> Option<IpAddr> {
+    let advertised = advertised.filter(|address| !address.is_unspecified());
+    let bound_address = || (!bound.is_unspecified() && !bound.is_loopback()).then_some(bound);
+    advertised.or_else(bound_address).or_else(|| default_source_address(bound))
 }
 
 /// The source address for remote destinations of the same family. Connecting only selects a route and sends nothing.
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_without_a_name_is_an_error() {
+    fn a_missing_hostname_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("hostname");
         assert!(matches!(read_hostname(&file), Err(Error::Read { .. })));
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_has_a_name_in_lower_case() {
+    fn the_node_name_is_lowercased() {
         assert_eq!(node_name(Some(" Node-1\n")).unwrap(), "node-1");
         assert_eq!(node_name(None).unwrap(), hostname().unwrap().to_lowercase());
         assert_eq!(node_name(Some("")).unwrap(), node_name(None).unwrap());

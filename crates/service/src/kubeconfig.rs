@@ -154,7 +154,7 @@ fn drop_nulls(value: &mut Value) {
 ///
 /// # Errors
 /// The data is not base64, or the file cannot be read.
-pub fn either(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, String> {
+pub fn load_data_or_file(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, String> {
     if !data.is_empty() {
         return STANDARD.decode(data.trim()).map(Some).map_err(|error| error.to_string());
     }
@@ -163,6 +163,14 @@ pub fn either(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, St
     }
     let path = base.join(file);
     std::fs::read(&path).map(Some).map_err(|error| format!("{}: {error}", path.display()))
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `load_data_or_file`")]
+pub fn either(data: &str, file: &str, base: &Path) -> Result<Option<Vec<u8>>, String> {
+    load_data_or_file(data, file, base)
 }
 
 #[cfg(test)]
@@ -193,10 +201,10 @@ mod tests {
     fn inline_data_takes_precedence_over_a_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("ca"), "of the file").unwrap();
-        let given = |data: &str, file: &str| either(data, file, dir.path());
-        assert_eq!(given("Y2E=\n", "ca").unwrap(), Some(b"ca".to_vec()));
-        assert_eq!(given("", "ca").unwrap(), Some(b"of the file".to_vec()));
-        assert_eq!(given("", "").unwrap(), None);
-        assert!(given("", "none").is_err() && given("?", "ca").is_err());
+        let load = |data: &str, file: &str| load_data_or_file(data, file, dir.path());
+        assert_eq!(load("Y2E=\n", "ca").unwrap(), Some(b"ca".to_vec()));
+        assert_eq!(load("", "ca").unwrap(), Some(b"of the file".to_vec()));
+        assert_eq!(load("", "").unwrap(), None);
+        assert!(load("", "none").is_err() && load("?", "ca").is_err());
     }
 }

@@ -5,7 +5,7 @@
 //! - [`tasks::Tasks`] runs named background tasks, each with a panic policy.
 //! - [`actor`] runs supervised actors.
 //! - [`Backoff`] spaces out retries.
-//! - [`health::Health`] holds named checks, which [`pages`] serves along with metrics and recent spans.
+//! - [`health::Health`] holds named checks, which [`endpoints`] serves along with metrics and recent spans.
 //! - [`ServingArgs`] are the flags of a service that serves only those endpoints.
 //! - [`access`] delegates authentication and authorization to the API server.
 //! - [`tls`] loads and reloads certificates, and identifies peers.
@@ -22,6 +22,7 @@ pub mod actor;
 pub mod args;
 pub mod backoff;
 mod context;
+pub mod endpoints;
 mod error;
 mod evicting_tasks;
 pub mod health;
@@ -29,7 +30,6 @@ mod host;
 pub mod kubeconfig;
 mod limits;
 mod memory;
-pub mod pages;
 mod process;
 mod run;
 mod serving;
@@ -42,6 +42,17 @@ pub use backoff::Backoff;
 pub use context::Context;
 pub use error::Error;
 pub use host::{hostname, node_name, reachable_address};
-pub use run::{Harness, complain, run_main};
+pub use run::{Harness, report_startup_error, run_main};
 pub use serving::ServingArgs;
 pub use tokio_util::sync::CancellationToken;
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use run::complain;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `endpoints`")]
+pub mod pages {
+    pub use super::endpoints::*;
+}

@@ -4,31 +4,31 @@ use std::fmt::Write as _;
 use std::sync::OnceLock;
 
 /// Clock ticks per second in /proc; userspace sees 100 on every Linux.
-const TICKS: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Renders the metrics in Prometheus' text format, omitting any that the kernel does not report.
 pub(crate) fn metrics() -> String {
-    let mut page = String::new();
-    let mut gauge = |name: &str, kind: &str, value: f64| {
-        let _ = writeln!(page, "# TYPE {name} {kind}\n{name} {value}");
+    let mut output = String::new();
+    let mut write_metric = |name: &str, kind: &str, value: f64| {
+        let _ = writeln!(output, "# TYPE {name} {kind}\n{name} {value}");
     };
     if let Some(stat) = stat() {
-        gauge("process_cpu_seconds_total", "counter", stat.cpu_seconds);
-        gauge("process_start_time_seconds", "gauge", stat.start_seconds);
-        gauge("process_virtual_memory_bytes", "gauge", stat.virtual_bytes);
-        gauge("process_threads", "gauge", stat.threads);
+        write_metric("process_cpu_seconds_total", "counter", stat.cpu_seconds);
+        write_metric("process_start_time_seconds", "gauge", stat.start_seconds);
+        write_metric("process_virtual_memory_bytes", "gauge", stat.virtual_bytes);
+        write_metric("process_threads", "gauge", stat.threads);
     }
     if let Some(bytes) = resident_bytes() {
-        gauge("process_resident_memory_bytes", "gauge", bytes);
+        write_metric("process_resident_memory_bytes", "gauge", bytes);
     }
     if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
         #[allow(clippy::cast_precision_loss, reason = "a count of files is far below 2^52")]
-        gauge("process_open_fds", "gauge", open.count() as f64);
+        write_metric("process_open_fds", "gauge", open.count() as f64);
     }
-    if let Some(most) = max_files() {
-        gauge("process_max_fds", "gauge", most);
+    if let Some(limit) = max_files() {
+        write_metric("process_max_fds", "gauge", limit);
     }
-    page
+    output
 }
 
 struct Stat {
@@ -44,8 +44,8 @@ fn stat() -> Option<Stat> {
     let fields: Vec<&str> = text.rsplit_once(')')?.1.split_whitespace().collect();
     let field = |number: usize| -> Option<f64> { fields.get(number - 3)?.parse().ok() };
     Some(Stat {
-        cpu_seconds: (field(14)? + field(15)?) / TICKS,
-        start_seconds: boot_time()? + field(22)? / TICKS,
+        cpu_seconds: (field(14)? + field(15)?) / TICKS_PER_SECOND,
+        start_seconds: boot_time()? + field(22)? / TICKS_PER_SECOND,
         virtual_bytes: field(23)?,
         threads: field(20)?,
     })
@@ -75,11 +75,11 @@ fn max_files() -> Option<f64> {
 mod tests {
     #[test]
     fn exports_process_metrics() {
-        let page = super::metrics();
+        let output = super::metrics();
         for name in
             ["process_cpu_seconds_total", "process_resident_memory_bytes", "process_open_fds", "process_threads"]
         {
-            assert!(page.contains(&format!("\n{name} ")), "{name} in {page}");
+            assert!(output.contains(&format!("\n{name} ")), "{name} in {output}");
         }
     }
 }

@@ -55,7 +55,7 @@ impl Harness {
     {
         let name = self.name;
         stack::with_large_stack(name, || self.block_on(service))
-            .unwrap_or_else(|error| complain(name, &Error::Runtime(error).into()))
+            .unwrap_or_else(|error| report_startup_error(name, &Error::Runtime(error).into()))
     }
 
     fn block_on<F, Fut>(self, service: F) -> ExitCode
@@ -74,7 +74,7 @@ impl Harness {
         let runtime: &'static tokio::runtime::Runtime = match runtime {
             // Leak the runtime, since dropping it would wait for blocking calls that are no longer needed.
             Ok(runtime) => Box::leak(Box::new(runtime)),
-            Err(error) => return complain(self.name, &Error::Runtime(error).into()),
+            Err(error) => return report_startup_error(self.name, &Error::Runtime(error).into()),
         };
         let system = actix_rt::System::with_tokio_rt(|| runtime);
         system.block_on(self.main(service))
@@ -87,11 +87,11 @@ impl Harness {
     {
         let instance = match self.instance.map_or_else(default_instance, Ok) {
             Ok(instance) => instance,
-            Err(error) => return complain(self.name, &error.into()),
+            Err(error) => return report_startup_error(self.name, &error.into()),
         };
         let telemetry = match trireme_telemetry::init(self.args.telemetry(self.name, &instance)) {
             Ok(telemetry) => telemetry,
-            Err(error) => return complain(self.name, &error.into()),
+            Err(error) => return report_startup_error(self.name, &error.into()),
         };
         log_panics();
         if let Err(error) = crate::limits::raise_open_file_limit() {
@@ -100,7 +100,7 @@ impl Harness {
         let context = Context::new(self.name, self.args);
         let force_exit = match watch_signals(&context) {
             Ok(force_exit) => force_exit,
-            Err(error) => return complain(self.name, &error.into()),
+            Err(error) => return report_startup_error(self.name, &error.into()),
         };
         tracing::info!(version = env!("CARGO_PKG_VERSION"), pid = std::process::id(), "starting {}", self.name);
 
@@ -136,8 +136,8 @@ async fn supervise(
     }
     context.shutdown.cancel();
     if !force_exit.is_cancelled() {
-        let spent = shutdown_started.get().map_or(Duration::ZERO, |started| started.elapsed());
-        let remaining = limit.saturating_sub(spent).max(Duration::from_secs(1));
+        let elapsed = shutdown_started.get().map_or(Duration::ZERO, |started| started.elapsed());
+        let remaining = limit.saturating_sub(elapsed).max(Duration::from_secs(1));
         for name in context.tasks.finish(remaining).await {
             tracing::warn!(task = name, "task did not finish in time");
         }
@@ -173,9 +173,9 @@ fn watch_signals(context: &Context) -> std::io::Result<CancellationToken> {
 fn log_panics() {
     std::panic::set_hook(Box::new(|info| {
         let thread = std::thread::current().name().unwrap_or("?").to_owned();
-        let place = info.location().map(ToString::to_string).unwrap_or_default();
+        let location = info.location().map(ToString::to_string).unwrap_or_default();
         let message = panic_message(info.payload());
-        tracing::error!(thread, place, "panic: {message}");
+        tracing::error!(thread, location, "panic: {message}");
     }));
 }
 
@@ -192,11 +192,19 @@ pub(crate) fn panic_message(payload: &(dyn std::any::Any + Send)) -> String {
 
 /// Prints a one-line startup error to stderr. For `main`, before logging is set up.
 #[allow(clippy::print_stderr, reason = "logging is not set up yet")]
-pub fn complain(name: &str, error: &anyhow::Error) -> ExitCode {
+pub fn report_startup_error(name: &str, error: &anyhow::Error) -> ExitCode {
     eprintln!("{name}: {error:#}");
     ExitCode::FAILURE
 }
 
 fn default_instance() -> Result<String, Error> {
     Ok(format!("{}-{}", crate::hostname()?, std::process::id()))
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `report_startup_error`")]
+pub fn complain(name: &str, error: &anyhow::Error) -> ExitCode {
+    report_startup_error(name, error)
 }

@@ -10,8 +10,8 @@ use std::path::PathBuf;
 use clap::Args;
 
 use crate::access::{DelegationArgs, Guard};
-use crate::tls::{self, Authorities, ClientAuth, Identity};
-use crate::{Context, Error, pages};
+use crate::tls::{self, CaBundle, ClientAuth, Identity};
+use crate::{Context, Error, endpoints};
 
 /// The endpoints' server supports only HTTP/1.1.
 const ALPN: &[&str] = &["http/1.1"];
@@ -40,20 +40,20 @@ pub struct ServingArgs {
 }
 
 impl ServingArgs {
-    fn tls(&self, guard: Option<Guard>) -> Result<Option<pages::Tls>, Error> {
+    fn tls(&self, guard: Option<Guard>) -> Result<Option<endpoints::Tls>, Error> {
         let identity = match (&self.tls_cert_file, &self.tls_private_key_file) {
             (Some(cert), Some(key)) => Identity::from_files(cert, key)?,
             _ if guard.is_some() => Identity::self_signed(&["localhost", "127.0.0.1"])?,
             _ => return Ok(None),
         };
-        let clients = match &self.client_ca_file {
+        let client_auth = match &self.client_ca_file {
             // The guard verifies the certificate and responds.
             _ if guard.is_some() => ClientAuth::Request,
-            Some(file) => ClientAuth::Optional(Authorities::from_file(file)?),
+            Some(file) => ClientAuth::Optional(CaBundle::from_file(file)?),
             None => ClientAuth::None,
         };
-        let config = tls::server_config(&identity, &clients, ALPN)?;
-        Ok(Some(pages::Tls { config, guard }))
+        let config = tls::server_config(&identity, &client_auth, ALPN)?;
+        Ok(Some(endpoints::Tls { config, guard }))
     }
 
     fn address(&self, secure: bool) -> Result<IpAddr, Error> {
@@ -62,7 +62,7 @@ impl ServingArgs {
                 address: address.to_string(),
                 reason:
                     "--bind-address needs --tls-cert-file and --tls-private-key-file: without them the endpoints are \
-                         served at loopback addresses only"
+                         served on loopback addresses only"
                         .to_owned(),
             }),
             Some(address) => Ok(address),
@@ -78,7 +78,7 @@ impl Context {
     ///
     /// # Errors
     /// The flags conflict, a file is unusable, or the address cannot be bound.
-    pub async fn serve_secure_pages(
+    pub async fn serve_secure_endpoints(
         &self,
         args: &ServingArgs,
         port: u16,
@@ -87,7 +87,22 @@ impl Context {
         let tls = args.tls(guard)?;
         let address = SocketAddr::new(args.address(tls.is_some())?, port);
         let address = if port == 0 { String::new() } else { address.to_string() };
-        self.serve_pages(&address, tls).await
+        self.serve_endpoints(&address, tls).await
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Context {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `serve_secure_endpoints`")]
+    pub async fn serve_secure_pages(
+        &self,
+        args: &ServingArgs,
+        port: u16,
+        guard: Option<Guard>,
+    ) -> Result<Option<SocketAddr>, Error> {
+        self.serve_secure_endpoints(args, port, guard).await
     }
 }
 
@@ -99,14 +114,14 @@ mod tests {
 
     #[test]
     fn without_a_certificate_it_binds_only_to_loopback() {
-        let at = |address: Option<&str>| ServingArgs {
+        let args = |address: Option<&str>| ServingArgs {
             bind_address: address.map(|address| address.parse().unwrap()),
             ..ServingArgs::default()
         };
-        assert!(at(None).address(false).unwrap().is_loopback());
-        assert!(at(Some("::1")).address(false).unwrap().is_loopback());
-        assert!(matches!(at(Some("0.0.0.0")).address(false), Err(Error::Address { .. })));
-        assert!(at(None).address(true).unwrap().is_unspecified());
-        assert_eq!(at(Some("10.0.0.1")).address(true).unwrap().to_string(), "10.0.0.1");
+        assert!(args(None).address(false).unwrap().is_loopback());
+        assert!(args(Some("::1")).address(false).unwrap().is_loopback());
+        assert!(matches!(args(Some("0.0.0.0")).address(false), Err(Error::Address { .. })));
+        assert!(args(None).address(true).unwrap().is_unspecified());
+        assert_eq!(args(Some("10.0.0.1")).address(true).unwrap().to_string(), "10.0.0.1");
     }
 }

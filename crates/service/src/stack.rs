@@ -14,7 +14,7 @@ pub(crate) const SIZE: usize = 128 << 20;
 /// # Errors
 /// The thread cannot be started.
 pub(crate) fn with_large_stack<T: Send>(name: &str, main: impl FnOnce() -> T + Send) -> io::Result<T> {
-    make_default();
+    set_default_size();
     thread::scope(|scope| {
         let thread = thread::Builder::new().name(name.to_owned()).stack_size(SIZE).spawn_scoped(scope, main)?;
         Ok(thread.join().unwrap_or_else(|panic| panic::resume_unwind(panic)))
@@ -23,7 +23,7 @@ pub(crate) fn with_large_stack<T: Send>(name: &str, main: impl FnOnce() -> T + S
 
 /// actix-server starts its workers with the default stack size, which can only be set through the environment.
 #[allow(unsafe_code, reason = "setenv(3)")]
-fn make_default() {
+fn set_default_size() {
     if std::fs::read_dir("/proc/self/task").is_ok_and(|threads| threads.count() == 1) {
         // SAFETY: there is no other thread that could be reading the environment.
         unsafe { std::env::set_var("RUST_MIN_STACK", SIZE.to_string()) };

@@ -36,7 +36,7 @@ pub struct Tasks {
 
 #[derive(Debug, Default)]
 struct Running {
-    next: AtomicU64,
+    next_id: AtomicU64,
     names: Mutex<BTreeMap<u64, Cow<'static, str>>>,
     failure: Mutex<Option<String>>,
 }
@@ -65,7 +65,7 @@ impl Tasks {
         let task = async move {
             let _entry = entry;
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
-                tasks.panicked(&name, on_panic, &panic_message(&*panic));
+                tasks.handle_panic(&name, on_panic, &panic_message(&*panic));
             }
         };
         self.tracker.spawn(task).abort_handle()
@@ -85,9 +85,9 @@ impl Tasks {
         })
     }
 
-    /// Runs the future that `make` creates until it returns or shutdown begins. After a panic it is restarted,
+    /// Runs the future that `factory` creates until it returns or shutdown begins. After a panic it is restarted,
     /// immediately at first and then with a backoff of up to five seconds.
-    pub fn supervise<M, F>(&self, name: impl Into<Cow<'static, str>>, mut make: M) -> AbortHandle
+    pub fn supervise<M, F>(&self, name: impl Into<Cow<'static, str>>, mut factory: M) -> AbortHandle
     where
         M: FnMut() -> F + Send + 'static,
         F: Future<Output = ()> + Send + 'static,
@@ -99,9 +99,9 @@ impl Tasks {
             let mut backoff = RestartDelay::new(Duration::from_secs(5));
             loop {
                 let started = Instant::now();
-                let Err(panic) = AssertUnwindSafe(make()).catch_unwind().await else { return };
-                tasks.panicked(&label, OnPanic::Log, &panic_message(&*panic));
-                tokio::time::sleep(backoff.after(started.elapsed())).await;
+                let Err(panic) = AssertUnwindSafe(factory()).catch_unwind().await else { return };
+                tasks.handle_panic(&label, OnPanic::Log, &panic_message(&*panic));
+                tokio::time::sleep(backoff.next_delay(started.elapsed())).await;
             }
         })
     }
@@ -121,7 +121,7 @@ impl Tasks {
         self.running.failure.lock().clone()
     }
 
-    fn panicked(&self, name: &str, on_panic: OnPanic, message: &str) {
+    fn handle_panic(&self, name: &str, on_panic: OnPanic, message: &str) {
         metrics::counter!("trireme_task_panics_total", "task" => name.to_owned()).increment(1);
         tracing::error!(task = name, "task panicked: {message}");
         if on_panic == OnPanic::Shutdown {
@@ -139,7 +139,7 @@ struct Entry {
 
 impl Entry {
     fn new(running: &Arc<Running>, name: Cow<'static, str>) -> Self {
-        let id = running.next.fetch_add(1, Ordering::Relaxed);
+        let id = running.next_id.fetch_add(1, Ordering::Relaxed);
         running.names.lock().insert(id, name);
         Self { running: Arc::clone(running), id }
     }
@@ -164,7 +164,7 @@ impl RestartDelay {
     }
 
     /// The delay after a run that lasted `uptime`.
-    pub(crate) fn after(&mut self, uptime: Duration) -> Duration {
+    pub(crate) fn next_delay(&mut self, uptime: Duration) -> Duration {
         if uptime >= Duration::from_secs(60) {
             self.failures = 0;
         }

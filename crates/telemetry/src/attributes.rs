@@ -24,11 +24,11 @@ pub const CAUSE: &str = "cause";
 
 /// The method of an HTTP request.
 pub const HTTP_METHOD: &str = "http.request.method";
-/// Its route template.
+/// The route template of an HTTP request.
 pub const HTTP_ROUTE: &str = "http.route";
-/// Its response code.
+/// The status code of an HTTP response.
 pub const HTTP_STATUS: &str = "http.response.status_code";
-/// Its path.
+/// The path of an HTTP request.
 pub const URL_PATH: &str = "url.path";
 /// The client's user agent.
 pub const USER_AGENT: &str = "user_agent.original";
@@ -37,11 +37,11 @@ pub const CLIENT: &str = "client.address";
 
 /// The system of a remote call: `grpc`.
 pub const RPC_SYSTEM: &str = "rpc.system";
-/// Its service, with its package.
+/// The service of a remote call, with its package.
 pub const RPC_SERVICE: &str = "rpc.service";
-/// Its method.
+/// The method of a remote call.
 pub const RPC_METHOD: &str = "rpc.method";
-/// Its numeric status code.
+/// The numeric gRPC status code.
 pub const RPC_STATUS: &str = "rpc.grpc.status_code";
 
 /// The kind of failure that ended a span: a status code or its name.

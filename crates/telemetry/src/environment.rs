@@ -1,25 +1,25 @@
-//! OpenTelemetry's standard environment variables. They fill in what the flags leave at its default.
+//! OpenTelemetry's standard environment variables. They apply to settings that the flags leave at their defaults.
 
 use crate::Settings;
 
-/// Applies the variables to `settings`. Returns a warning for each value that is not supported: the specification has such
-/// values logged and ignored, since they may be meant for another program.
+/// Applies the variables to `settings`. Returns a warning for each unsupported value: the specification requires such
+/// values to be logged and ignored, since they may be meant for another process.
 pub(crate) fn apply(settings: &mut Settings) -> Vec<String> {
-    apply_from(settings, &variable)
+    apply_from(settings, &env_var)
 }
 
 /// An exporter option, such as `ENDPOINT`.
-pub(crate) fn exporter(option: &str) -> Option<String> {
-    exporter_from(option, &variable)
+pub(crate) fn exporter_option(option: &str) -> Option<String> {
+    exporter_option_from(option, &env_var)
 }
 
 type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-fn variable(name: &str) -> Option<String> {
+fn env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
-fn exporter_from(option: &str, lookup: Lookup<'_>) -> Option<String> {
+fn exporter_option_from(option: &str, lookup: Lookup<'_>) -> Option<String> {
     lookup(&format!("OTEL_EXPORTER_OTLP_TRACES_{option}")).or_else(|| lookup(&format!("OTEL_EXPORTER_OTLP_{option}")))
 }
 
@@ -31,7 +31,7 @@ fn apply_from(settings: &mut Settings, lookup: Lookup<'_>) -> Vec<String> {
     let disabled = lookup("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"))
         || lookup("OTEL_TRACES_EXPORTER").is_some_and(|value| value == "none");
     if settings.otlp_endpoint.is_none() && !disabled {
-        match (exporter_from("ENDPOINT", lookup), exporter_from("PROTOCOL", lookup)) {
+        match (exporter_option_from("ENDPOINT", lookup), exporter_option_from("PROTOCOL", lookup)) {
             (Some(_), Some(protocol)) if protocol != "grpc" => {
                 warnings.push(format!("ignoring OTEL_EXPORTER_OTLP_ENDPOINT: the protocol is {protocol:?}, not grpc"));
             }
@@ -47,7 +47,7 @@ fn apply_from(settings: &mut Settings, lookup: Lookup<'_>) -> Vec<String> {
     warnings
 }
 
-/// The share of root spans that a sampler records. Child spans always follow their parent, which keeps traces whole.
+/// The fraction of root spans that a sampler records. Child spans always follow their parent, so traces are complete.
 fn ratio(sampler: &str, argument: Option<&str>) -> Result<f64, String> {
     match (sampler.trim_start_matches("parentbased_"), argument) {
         ("always_on", _) | ("traceidratio", None) => Ok(1.0),
@@ -64,7 +64,7 @@ fn ratio(sampler: &str, argument: Option<&str>) -> Result<f64, String> {
 mod tests {
     use super::*;
 
-    fn applied(mut settings: Settings, variables: &str) -> (Option<String>, f64, usize) {
+    fn apply_variables(mut settings: Settings, variables: &str) -> (Option<String>, f64, usize) {
         let pairs = || variables.split(' ').filter_map(|pair| pair.split_once('='));
         let lookup = |name: &str| pairs().find(|(key, _)| name == format!("OTEL_{key}")).map(|(_, v)| v.to_owned());
         let warnings = apply_from(&mut settings, &lookup);
@@ -84,7 +84,7 @@ mod tests {
             ("TRACES_SAMPLER=xray", None, 1.0, 1),
         ] {
             let expected = (endpoint.map(str::to_owned), sampling, warnings);
-            assert_eq!(applied(Settings::new("store"), variables), expected, "{variables}");
+            assert_eq!(apply_variables(Settings::new("store"), variables), expected, "{variables}");
         }
     }
 
@@ -92,6 +92,6 @@ mod tests {
     fn flags_override_variables() {
         let settings = Settings { otlp_endpoint: Some("flag".into()), sampling: 0.5, ..Settings::new("store") };
         let variables = "EXPORTER_OTLP_ENDPOINT=a TRACES_SAMPLER=always_off";
-        assert_eq!(applied(settings, variables), (Some("flag".into()), 0.5, 0));
+        assert_eq!(apply_variables(settings, variables), (Some("flag".into()), 0.5, 0));
     }
 }

@@ -12,33 +12,33 @@ use tonic::transport::{Certificate, ClientTlsConfig};
 use crate::{Error, environment};
 
 /// How often finished spans are exported.
-const INTERVAL: Duration = Duration::from_millis(500);
+const EXPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The timeout of one export.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How many finished spans may wait for export; more are dropped.
-const QUEUE: usize = 8192;
+const MAX_QUEUE_SIZE: usize = 8192;
 
 /// A processor that exports to `endpoint` in batches. An endpoint without a scheme is plain HTTP.
 pub(crate) fn processor(endpoint: &str) -> Result<BatchSpanProcessor, Error> {
     let invalid = |reason: String| Error::Endpoint { endpoint: endpoint.to_owned(), reason };
     let url = if endpoint.contains("://") { endpoint.to_owned() } else { format!("http://{endpoint}") };
-    let mut builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_timeout(TIMEOUT);
+    let mut builder = opentelemetry_otlp::SpanExporter::builder().with_tonic().with_timeout(EXPORT_TIMEOUT);
     if url.starts_with("https://") {
-        builder = builder.with_tls_config(tls().map_err(invalid)?);
+        builder = builder.with_tls_config(tls_config().map_err(invalid)?);
     }
     let inner = builder.with_endpoint(url).build().map_err(|error| invalid(error.to_string()))?;
-    let batches = BatchConfigBuilder::default()
-        .with_scheduled_delay(INTERVAL)
-        .with_max_queue_size(QUEUE)
+    let batch_config = BatchConfigBuilder::default()
+        .with_scheduled_delay(EXPORT_INTERVAL)
+        .with_max_queue_size(MAX_QUEUE_SIZE)
         .with_max_export_batch_size(512)
         .build();
     let exporter = LogOutages { inner, failing: AtomicBool::new(false) };
-    Ok(BatchSpanProcessor::builder(exporter).with_batch_config(batches).build())
+    Ok(BatchSpanProcessor::builder(exporter).with_batch_config(batch_config).build())
 }
 
 /// Trusts the CA in `OTEL_EXPORTER_OTLP_CERTIFICATE`, or else the system's CAs.
-fn tls() -> Result<ClientTlsConfig, String> {
-    let Some(file) = environment::exporter("CERTIFICATE") else {
+fn tls_config() -> Result<ClientTlsConfig, String> {
+    let Some(file) = environment::exporter_option("CERTIFICATE") else {
         return Ok(ClientTlsConfig::new().with_native_roots());
     };
     let pem = std::fs::read(&file).map_err(|error| format!("failed to read the CA file {file}: {error}"))?;

@@ -1,4 +1,4 @@
-//! Tower layers that carry the trace context over tonic.
+//! Tower layers that propagate the trace context over tonic.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -34,7 +34,7 @@ pub struct ClientTrace {
 }
 
 impl ClientTrace {
-    /// Calls over `hop`.
+    /// Creates the layer for calls over `hop`.
     #[must_use]
     pub fn new(hop: Hop) -> Self {
         Self { hop }
@@ -81,7 +81,7 @@ where
     }
 
     fn call(&mut self, request: ::http::Request<B>) -> Self::Future {
-        let Some(parent) = self.layer.hop.carry(extract(request.headers())) else {
+        let Some(parent) = self.layer.hop.propagate(extract(request.headers())) else {
             return Box::pin(self.inner.call(request));
         };
         let span = rpc_span(request.uri().path(), Kind::Server, Parent::Remote(parent));
@@ -125,13 +125,13 @@ where
         };
         // An unsampled trace is propagated, but needs no span.
         if !caller.sampled() {
-            if let Some(parent) = self.layer.hop.carry(Some(caller)) {
+            if let Some(parent) = self.layer.hop.propagate(Some(caller)) {
                 set(request.headers_mut(), parent);
             }
             return Box::pin(self.inner.call(request));
         }
         let span = rpc_span(request.uri().path(), Kind::Client, Parent::Current);
-        if let Some(parent) = self.layer.hop.carry(span.trace_parent()) {
+        if let Some(parent) = self.layer.hop.propagate(span.trace_parent()) {
             set(request.headers_mut(), parent);
         }
         let result = self.inner.call(request).instrument(span.clone());
@@ -146,8 +146,8 @@ where
 // === spans ===
 
 fn rpc_span(path: &str, kind: Kind, parent: Parent) -> tracing::Span {
-    let (service, method) = split(path);
-    span(name(service, method))
+    let (service, method) = split_path(path);
+    span(span_name(service, method))
         .kind(kind)
         .parent(parent)
         .attribute(RPC_SYSTEM, "grpc")
@@ -157,18 +157,18 @@ fn rpc_span(path: &str, kind: Kind, parent: Parent) -> tracing::Span {
 }
 
 /// `/etcdserverpb.KV/Txn` is service `etcdserverpb.KV`, method `Txn`.
-fn split(path: &str) -> (&str, &str) {
+fn split_path(path: &str) -> (&str, &str) {
     path.trim_start_matches('/').split_once('/').unwrap_or(("", path))
 }
 
 /// The span's name: the service without its package, in lower case, and the method: `kv.Txn`.
-fn name(service: &str, method: &str) -> String {
+fn span_name(service: &str, method: &str) -> String {
     let service = service.rsplit('.').next().unwrap_or(service).to_ascii_lowercase();
     if service.is_empty() { method.to_owned() } else { format!("{service}.{method}") }
 }
 
 /// The codes that count as server errors. For a client span, every code but OK is a failure.
-const SERVER_FAULTS: [tonic::Code; 6] = [
+const SERVER_ERROR_CODES: [tonic::Code; 6] = [
     tonic::Code::Unknown,
     tonic::Code::DeadlineExceeded,
     tonic::Code::Unimplemented,
@@ -185,8 +185,8 @@ fn record_status<R, E: std::fmt::Display>(span: &tracing::Span, result: &Result<
             let Some(status) = tonic::Status::from_header_map(response.headers()) else { return };
             let code = status.code();
             span.attribute(RPC_STATUS, i64::from(i32::from(code)));
-            let fails = code != tonic::Code::Ok && (kind == Kind::Client || SERVER_FAULTS.contains(&code));
-            if fails {
+            let is_error = code != tonic::Code::Ok && (kind == Kind::Client || SERVER_ERROR_CODES.contains(&code));
+            if is_error {
                 span.attribute(ERROR_TYPE, format!("{code:?}"));
                 span.fail(format!("{code:?}: {}", status.message()));
             }
@@ -200,10 +200,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
-        assert_eq!(split("/etcdserverpb.KV/Txn"), ("etcdserverpb.KV", "Txn"));
-        assert_eq!(name("etcdserverpb.KV", "Txn"), "kv.Txn");
-        assert_eq!(name("runtime.v1.RuntimeService", "RunPodSandbox"), "runtimeservice.RunPodSandbox");
-        assert_eq!(split("odd"), ("", "odd"));
+    fn derives_span_names_from_paths() {
+        assert_eq!(split_path("/etcdserverpb.KV/Txn"), ("etcdserverpb.KV", "Txn"));
+        assert_eq!(span_name("etcdserverpb.KV", "Txn"), "kv.Txn");
+        assert_eq!(span_name("runtime.v1.RuntimeService", "RunPodSandbox"), "runtimeservice.RunPodSandbox");
+        assert_eq!(split_path("odd"), ("", "odd"));
     }
 }

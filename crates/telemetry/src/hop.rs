@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 use crate::TraceParent;
 
 /// The environment variable with the comma-separated hops that drop the trace context in this process.
-const CUT: &str = "TRIREME_TRACE_CUT";
+const CUT_ENV: &str = "TRIREME_TRACE_CUT";
 
 /// A hop of a trace context from one process, or one part of a process, to the next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -46,19 +46,29 @@ impl Hop {
     #[must_use]
     pub fn is_cut(self) -> bool {
         static HOPS: OnceLock<BTreeSet<String>> = OnceLock::new();
-        let cut = HOPS.get_or_init(|| std::env::var(CUT).map(|list| parse(&list)).unwrap_or_default());
+        let cut = HOPS.get_or_init(|| std::env::var(CUT_ENV).map(|list| parse(&list)).unwrap_or_default());
         !cut.is_empty() && cut.contains(self.as_str())
     }
 
     /// Returns `parent`, or `None` if this hop is cut.
     #[must_use]
-    pub fn carry(self, parent: Option<TraceParent>) -> Option<TraceParent> {
+    pub fn propagate(self, parent: Option<TraceParent>) -> Option<TraceParent> {
         parent.filter(|_| !self.is_cut())
     }
 }
 
 fn parse(list: &str) -> BTreeSet<String> {
-    list.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
+    list.split(',').map(str::trim).filter(|hop| !hop.is_empty()).map(str::to_owned).collect()
+}
+
+// === Deprecated aliases ===
+
+impl Hop {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `propagate`")]
+    pub fn carry(self, parent: Option<TraceParent>) -> Option<TraceParent> {
+        self.propagate(parent)
+    }
 }
 
 #[cfg(test)]
@@ -66,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_of_hops() {
+    fn parses_a_list_of_hops() {
         assert_eq!(parse(" store, cri ,"), BTreeSet::from(["store".to_owned(), "cri".to_owned()]));
         assert!(!Hop::Store.is_cut());
     }

@@ -29,7 +29,7 @@ pub fn extract_actix(headers: &actix_web::http::header::HeaderMap) -> Option<Tra
 
 /// Injects the current span's context into an outgoing request's headers, unless there is none or `hop` is cut.
 pub fn inject(hop: Hop, headers: &mut ::http::HeaderMap) {
-    if let Some(parent) = hop.carry(current()) {
+    if let Some(parent) = hop.propagate(current()) {
         set(headers, parent);
     }
 }
@@ -51,7 +51,7 @@ pub struct ServerTrace {
 }
 
 impl ServerTrace {
-    /// For requests that arrive over `hop`.
+    /// Creates the middleware for requests that arrive over `hop`.
     #[must_use]
     pub fn new(hop: Hop) -> Self {
         Self { hop }
@@ -97,7 +97,7 @@ where
     }
 
     fn call(&self, request: ServiceRequest) -> Self::Future {
-        let Some(parent) = self.hop.carry(extract_actix(request.headers())) else {
+        let Some(parent) = self.hop.propagate(extract_actix(request.headers())) else {
             return Box::pin(self.inner.call(request));
         };
         let method = request.method().to_string();

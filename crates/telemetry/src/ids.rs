@@ -7,16 +7,16 @@ use opentelemetry_sdk::trace::IdGenerator;
 
 thread_local! {
     /// The trace id of the root span that this thread is building, if it was given one.
-    static GIVEN: Cell<Option<TraceId>> = const { Cell::new(None) };
+    static NEXT_TRACE_ID: Cell<Option<TraceId>> = const { Cell::new(None) };
 }
 
-/// Random ids, unless [`with_trace_id`] gives one.
+/// Generates random IDs, unless [`with_trace_id`] overrides the trace ID.
 #[derive(Debug, Default)]
-pub(crate) struct Ids;
+pub(crate) struct IdSource;
 
-impl IdGenerator for Ids {
+impl IdGenerator for IdSource {
     fn new_trace_id(&self) -> TraceId {
-        GIVEN.take().unwrap_or_else(|| TraceId::from(rand::random::<u128>().max(1)))
+        NEXT_TRACE_ID.take().unwrap_or_else(|| TraceId::from(rand::random::<u128>().max(1)))
     }
 
     fn new_span_id(&self) -> SpanId {
@@ -26,8 +26,8 @@ impl IdGenerator for Ids {
 
 /// Runs `build`, which builds one root span on this thread; that root gets `trace_id`.
 pub(crate) fn with_trace_id<T>(trace_id: TraceId, build: impl FnOnce() -> T) -> T {
-    GIVEN.set((trace_id != TraceId::INVALID).then_some(trace_id));
-    let built = build();
-    GIVEN.set(None);
-    built
+    NEXT_TRACE_ID.set((trace_id != TraceId::INVALID).then_some(trace_id));
+    let result = build();
+    NEXT_TRACE_ID.set(None);
+    result
 }

@@ -14,13 +14,13 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{EnvFilter, Layer as _};
 
-use crate::ids::Ids;
+use crate::ids::IdSource;
 use crate::spans::Recent;
 use crate::{environment, export, logs, prometheus, sampling};
 
 /// How long a shutdown waits for the last spans to be sent.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
-/// Overrides the log filter, in `tracing`'s directives; those about spans have no effect.
+/// Overrides the log filter, in `tracing`'s directive syntax. Span directives have no effect.
 const LOG_ENV: &str = "TRIREME_LOG";
 
 /// A telemetry setup error.
@@ -59,7 +59,7 @@ impl FromStr for LogFormat {
         match text {
             "text" => Ok(Self::Text),
             "json" => Ok(Self::Json),
-            other => Err(format!("unknown log format {other:?}: text or json")),
+            other => Err(format!("unknown log format {other:?}: expected text or json")),
         }
     }
 }
@@ -139,7 +139,7 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     opentelemetry::global::set_text_map_propagator(TraceContextPropagator::new());
 
     let tracer = provider.tracer("trireme");
-    let spans = tracing_opentelemetry::layer()
+    let span_layer = tracing_opentelemetry::layer()
         .with_tracer(tracer)
         .with_location(false)
         .with_threads(false)
@@ -156,13 +156,13 @@ pub fn init(mut settings: Settings) -> Result<Guard, Error> {
     // Log lines take their IDs from OpenTelemetry, so spans need not be formatted. The hint keeps the cheap filtering
     // by level enabled.
     let events = filter_fn(|metadata| metadata.is_event()).with_max_level_hint(LevelFilter::TRACE);
-    let lines = tracing_subscriber::fmt::layer()
+    let log_layer = tracing_subscriber::fmt::layer()
         .event_format(format)
         .with_writer(std::io::stderr)
         .with_filter(events.and(log_filter(&settings.log_level)?));
 
-    let set = tracing_subscriber::registry().with(spans).with(lines).try_init();
-    if set.is_err() {
+    let result = tracing_subscriber::registry().with(span_layer).with(log_layer).try_init();
+    if result.is_err() {
         let _ = provider.shutdown();
         return Err(Error::AlreadySet);
     }
@@ -185,7 +185,7 @@ fn provider(settings: &Settings) -> Result<SdkTracerProvider, Error> {
         .with_service_name(settings.service.clone())
         .build();
     let mut builder = SdkTracerProvider::builder()
-        .with_id_generator(Ids)
+        .with_id_generator(IdSource)
         .with_sampler(sampling::sampler(settings.sampling))
         .with_resource(resource)
         .with_span_processor(Recent::global().clone());

@@ -1,13 +1,13 @@
 //! Traces, metrics and logs, and the propagation of trace context between services.
 //!
-//! - [`init`] exports `tracing` spans over OTLP, writes logs to standard error as text or JSON with the current span's IDs,
-//!   and collects Prometheus metrics. Without a collector, spans still get IDs and propagate.
+//! - [`init`] exports `tracing` spans over OTLP, writes logs to standard error as text or JSON with the current span's
+//!   IDs, and collects Prometheus metrics. Without a collector, spans still get IDs and propagate.
 //! - [`TraceParent`] is W3C's `traceparent`, and [`Cause`] is the trace context stored with a revision.
-//! - [`start`] and [`span`] open a span under an explicit parent: the current span, a remote one, none, or the root of a
-//!   given trace, which is how all requests of one `kubectl` command share a trace.
+//! - [`start`] and [`span`] open a span under an explicit parent: the current span, a remote one, none, or the root of
+//!   a given trace, which is how all requests of one `kubectl` command share a trace.
 //! - [`attributes`] has the attribute names.
-//! - [`grpc`] and [`http`] are the middleware. Tests can disable each [`Hop`] with `TRIREME_TRACE_CUT` to show that it is
-//!   needed.
+//! - [`grpc`] and [`http`] are the middleware. Tests can disable each [`Hop`] with `TRIREME_TRACE_CUT` to show that it
+//!   is needed.
 //! - [`spans::Recent`] holds the latest spans for `/debug/spans`, and [`metrics_text`] renders `/metrics`.
 //!
 //! Invariants:

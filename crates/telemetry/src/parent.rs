@@ -23,7 +23,7 @@ pub struct InvalidTraceParent;
 const SAMPLED: u8 = 1;
 
 impl TraceParent {
-    /// A parent from its parts; `None` when an id is all zero, which W3C forbids.
+    /// Builds a parent from its parts. Returns `None` if an ID is all zeros, which W3C forbids.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], sampled: bool) -> Option<Self> {
         let (trace_id, span_id) = (TraceId::from_bytes(trace_id), SpanId::from_bytes(span_id));

@@ -92,7 +92,7 @@ impl Builder {
         self
     }
 
-    /// Its kind.
+    /// Sets the span kind.
     pub fn kind(mut self, kind: Kind) -> Self {
         self.kind = kind;
         self
@@ -110,13 +110,13 @@ impl Builder {
         self
     }
 
-    /// An attribute.
+    /// Adds an attribute.
     pub fn attribute(mut self, key: &'static str, value: impl Into<Value>) -> Self {
         self.attributes.push(KeyValue::new(key, value));
         self
     }
 
-    /// Starts it. The span ends when the last clone of it is dropped.
+    /// Starts the span. It ends when the last clone of it is dropped.
     pub fn start(self) -> tracing::Span {
         let name: &str = &self.name;
         let kind = self.kind.as_str();
@@ -161,16 +161,16 @@ pub fn current() -> Option<TraceParent> {
 
 /// Operations on a started span.
 pub trait SpanExt {
-    /// Its context, for use as a parent.
+    /// Returns the span's context, for use as a parent.
     fn trace_parent(&self) -> Option<TraceParent>;
     /// Sets an attribute.
     fn attribute(&self, key: &'static str, value: impl Into<Value>);
     /// Adds a link.
     fn link(&self, link: TraceParent);
-    /// Makes it a child of `parent`. It must not have been entered, had its context read, or have children.
+    /// Makes the span a child of `parent`. It must not have been entered, had its context read, or have children.
     fn join(&self, parent: TraceParent);
-    /// Marks it as failed.
-    fn fail(&self, why: impl Into<Cow<'static, str>>);
+    /// Marks the span as failed.
+    fn fail(&self, reason: impl Into<Cow<'static, str>>);
 }
 
 impl SpanExt for tracing::Span {
@@ -194,7 +194,7 @@ impl SpanExt for tracing::Span {
         debug_assert!(!matches!(joined, Err(SetParentError::AlreadyStarted)), "the span has already started");
     }
 
-    fn fail(&self, why: impl Into<Cow<'static, str>>) {
-        self.set_status(Status::error(why));
+    fn fail(&self, reason: impl Into<Cow<'static, str>>) {
+        self.set_status(Status::error(reason));
     }
 }

@@ -20,14 +20,14 @@ const CAPACITY: usize = 512;
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Finished {
-    /// Its trace.
+    /// The trace ID.
     pub trace_id: String,
-    /// Its id.
+    /// The span ID.
     pub span_id: String,
-    /// Its parent's id; absent for a root.
+    /// The parent's span ID; absent for a root.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub parent_span_id: Option<String>,
-    /// Its name.
+    /// The span's name.
     pub name: String,
     /// `internal`, `server`, `client`, `producer` or `consumer`.
     pub kind: &'static str,
@@ -35,10 +35,10 @@ pub struct Finished {
     pub start_unix_nanos: u64,
     /// Duration in microseconds.
     pub duration_micros: u64,
-    /// What went wrong, if it failed.
+    /// The error message, if the span failed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// Its attributes.
+    /// The span's attributes.
     #[serde(skip_serializing_if = "std::collections::BTreeMap::is_empty")]
     pub attributes: std::collections::BTreeMap<String, String>,
     /// The spans it links to.
@@ -117,7 +117,7 @@ impl SpanProcessor for Recent {
 
 impl From<SpanData> for Finished {
     fn from(span: SpanData) -> Self {
-        let since = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
+        let since_epoch = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap_or_default();
         Self {
             trace_id: span.span_context.trace_id().to_string(),
             span_id: span.span_context.span_id().to_string(),
@@ -130,7 +130,7 @@ impl From<SpanData> for Finished {
                 SpanKind::Consumer => "consumer",
                 SpanKind::Internal => "internal",
             },
-            start_unix_nanos: u64::try_from(since(span.start_time).as_nanos()).unwrap_or(u64::MAX),
+            start_unix_nanos: u64::try_from(since_epoch(span.start_time).as_nanos()).unwrap_or(u64::MAX),
             duration_micros: u64::try_from(
                 span.end_time.duration_since(span.start_time).unwrap_or_default().as_micros(),
             )

@@ -73,25 +73,25 @@ impl Cluster {
         self.run_up(&[])
     }
 
-    /// The same for only these comma-separated parts.
+    /// Like [`Self::start`], for only these comma-separated components.
     ///
     /// # Errors
     /// As for [`Self::start`].
-    pub fn start_only(&self, parts: &str) -> anyhow::Result<String> {
-        self.run_up(&["--only", parts])
+    pub fn start_only(&self, components: &str) -> anyhow::Result<String> {
+        self.run_up(&["--only", components])
     }
 
     fn run_up(&self, arguments: &[&str]) -> anyhow::Result<String> {
-        let mut command = Command::new(program()?);
+        let mut command = Command::new(trireme_binary()?);
         command.args(["up", "--no-examples", "--state-dir"]).arg(self.state()).args(&self.options.arguments);
         command.args(arguments);
         command.envs(self.options.environment.iter().map(|(k, v)| (k, v)));
         let output = command.output().context("trireme up")?;
-        let printed = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+        let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
         if !output.status.success() {
-            bail!("trireme up: {}: {printed}", output.status);
+            bail!("trireme up: {}: {text}", output.status);
         }
-        Ok(printed)
+        Ok(text)
     }
 
     /// Runs `trireme down`.
@@ -99,7 +99,7 @@ impl Cluster {
     /// # Errors
     /// It failed; the error has its output.
     pub fn stop(&self) -> anyhow::Result<()> {
-        let output = Command::new(program()?).args(["down", "--state-dir"]).arg(self.state()).output()?;
+        let output = Command::new(trireme_binary()?).args(["down", "--state-dir"]).arg(self.state()).output()?;
         if !output.status.success() {
             bail!("trireme down: {}", String::from_utf8_lossy(&output.stderr));
         }
@@ -187,7 +187,7 @@ impl Cluster {
     /// Sends a signal to a process that `up` started.
     ///
     /// # Errors
-    /// It was not started, or does not run.
+    /// The process was not started, or is not running.
     pub fn signal(&self, process: &str, signal: Signal) -> anyhow::Result<()> {
         kill(Pid::from_raw(self.pid(process)?), signal).with_context(|| format!("signal to {process}"))
     }
@@ -221,13 +221,21 @@ impl Drop for Cluster {
 ///
 /// # Errors
 /// It is in none of them.
-pub fn program() -> anyhow::Result<PathBuf> {
+pub fn trireme_binary() -> anyhow::Result<PathBuf> {
     let target = std::env::var_os("CARGO_TARGET_DIR")
         .map_or_else(|| Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target"), PathBuf::from);
     let directories = std::env::var_os("TRIREME_BIN").map(PathBuf::from).into_iter();
     directories
         .chain([target.join("release"), target.join("debug")])
         .map(|directory| directory.join("trireme"))
-        .find(|program| program.exists())
+        .find(|path| path.exists())
         .context("the trireme binary was not found: run `cargo xtask build`")
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `trireme_binary`")]
+pub fn program() -> anyhow::Result<PathBuf> {
+    trireme_binary()
 }

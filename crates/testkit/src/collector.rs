@@ -29,9 +29,9 @@ pub struct Span {
     pub id: String,
     /// Span id of the parent; empty for a root.
     pub parent: String,
-    /// When it began, nanoseconds since 1970.
+    /// The start time, in nanoseconds since the epoch.
     pub start: u64,
-    /// When it ended, nanoseconds since 1970.
+    /// The end time, in nanoseconds since the epoch.
     pub end: u64,
     /// Attributes, as text.
     pub attributes: BTreeMap<String, String>,
@@ -91,12 +91,12 @@ impl TraceService for Receiver {
         &self,
         request: Request<ExportTraceServiceRequest>,
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
-        let mut new = Vec::new();
+        let mut received = Vec::new();
         for resource in request.into_inner().resource_spans {
-            let attributes = resource.resource.map(|r| texts(r.attributes)).unwrap_or_default();
+            let attributes = resource.resource.map(|r| attribute_map(r.attributes)).unwrap_or_default();
             let service = attributes.get("service.name").cloned().unwrap_or_default();
             for span in resource.scope_spans.into_iter().flat_map(|s| s.spans) {
-                new.push(Span {
+                received.push(Span {
                     service: service.clone(),
                     name: span.name,
                     trace: hex(&span.trace_id),
@@ -104,11 +104,11 @@ impl TraceService for Receiver {
                     parent: hex(&span.parent_span_id),
                     start: span.start_time_unix_nano,
                     end: span.end_time_unix_nano,
-                    attributes: texts(span.attributes),
+                    attributes: attribute_map(span.attributes),
                 });
             }
         }
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(new);
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).extend(received);
         Ok(Response::new(ExportTraceServiceResponse::default()))
     }
 }
@@ -117,11 +117,11 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|b| format!("{b:02x}")).collect()
 }
 
-fn texts(attributes: Vec<KeyValue>) -> BTreeMap<String, String> {
-    attributes.into_iter().map(|kv| (kv.key, kv.value.map(text).unwrap_or_default())).collect()
+fn attribute_map(attributes: Vec<KeyValue>) -> BTreeMap<String, String> {
+    attributes.into_iter().map(|kv| (kv.key, kv.value.map(value_to_string).unwrap_or_default())).collect()
 }
 
-fn text(value: AnyValue) -> String {
+fn value_to_string(value: AnyValue) -> String {
     match value.value {
         Some(Value::StringValue(s)) => s,
         Some(Value::BoolValue(b)) => b.to_string(),

@@ -4,8 +4,8 @@ use std::path::PathBuf;
 
 /// The directory named by `$TRIREME_GOLDEN`, if that is set.
 ///
-/// A test that needs it must be marked `#[ignore = "needs TRIREME_GOLDEN"]` and fail on `None`, so that it never passes without
-/// checking anything. The `upstream` suite of `cargo xtask test` runs those tests.
+/// A test that needs it must be marked `#[ignore = "needs TRIREME_GOLDEN"]` and fail on `None`, so that it never passes
+/// without checking anything. The `upstream` suite of `cargo xtask test` runs those tests.
 ///
 /// # Panics
 /// If the variable does not name a directory.

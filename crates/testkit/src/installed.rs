@@ -1,4 +1,4 @@
-//! What `cargo xtask setup` installs outside the checkout.
+//! Locates the files that `cargo xtask setup` installs outside the checkout.
 
 use std::path::PathBuf;
 

@@ -14,7 +14,7 @@ use crate::installed;
 /// A command's output and exit code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Output {
-    /// Exit code; -1 if a signal ended it.
+    /// Exit code; -1 if it was killed by a signal.
     pub code: i32,
     /// Standard output.
     pub stdout: String,
@@ -43,8 +43,8 @@ impl Output {
     }
 }
 
-/// Where kubectl is: `$KUBECTL`, else the one `cargo xtask setup` installed, else the one in PATH.
-pub(crate) fn program() -> PathBuf {
+/// The path of kubectl: `$KUBECTL`, else the one `cargo xtask setup` installed, else the one in PATH.
+pub(crate) fn binary() -> PathBuf {
     let installed_binary = installed("bin/kubectl");
     std::env::var_os("KUBECTL").map_or_else(
         || if installed_binary.exists() { installed_binary } else { PathBuf::from("kubectl") },
@@ -55,12 +55,12 @@ pub(crate) fn program() -> PathBuf {
 /// Prepares `kubectl ARGUMENTS`; its caches go to `home`.
 #[must_use]
 pub fn command(kubeconfig: &Path, home: &Path, arguments: &[&str]) -> Command {
-    let mut command = Command::new(program());
+    let mut command = Command::new(binary());
     command.env("KUBECONFIG", kubeconfig).env("HOME", home).args(arguments);
     command
 }
 
-/// Runs it with `input` on its standard input.
+/// Runs `command` with `input` on its standard input.
 ///
 /// # Errors
 /// It could not be run.
@@ -75,7 +75,7 @@ pub fn run(mut command: Command, input: &str) -> anyhow::Result<Output> {
         && let Err(e) = stdin.write_all(input.as_bytes())
         && e.kind() != std::io::ErrorKind::BrokenPipe
     {
-        return Err(e).context("standard input of kubectl");
+        return Err(e).context("failed to write to kubectl's stdin");
     }
     let output = child.wait_with_output()?;
     Ok(Output {

@@ -21,9 +21,14 @@ pub mod netns;
 pub mod poll;
 pub mod ports;
 
-pub use cluster::{Cluster, Options, program};
+pub use cluster::{Cluster, Options, trireme_binary};
 pub use collector::{Collector, Span};
 pub use golden::golden;
 pub use installed::installed;
 pub use kubectl::Output;
 pub use mock_api::MockApi;
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use cluster::program;

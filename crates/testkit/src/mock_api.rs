@@ -88,7 +88,7 @@ impl MockApi {
     /// The current objects of a resource.
     #[must_use]
     pub fn list(&self, resource: &str) -> Vec<Value> {
-        current(&self.log.borrow(), resource)
+        current_objects(&self.log.borrow(), resource)
     }
 
     /// Holds back write requests before they take effect, or lets them continue.
@@ -116,8 +116,8 @@ impl MockApi {
             let mut pairs = head.uri.query()?.split('&').filter_map(|pair| pair.split_once('='));
             pairs.find(|(key, _)| *key == name).map(|(_, value)| value)
         };
-        let group_version = if head.uri.path().starts_with("/api/") { 3 } else { 4 };
-        let path: Vec<&str> = head.uri.path().split('/').skip(group_version).collect();
+        let prefix_segments = if head.uri.path().starts_with("/api/") { 3 } else { 4 };
+        let path: Vec<&str> = head.uri.path().split('/').skip(prefix_segments).collect();
         match (&head.method, path.as_slice()) {
             (&Method::GET, [resource]) if parameter("watch").is_some() => {
                 Ok(self.watch(resource, parameter("resourceVersion").unwrap_or("0").parse()?))
@@ -125,7 +125,10 @@ impl MockApi {
             (&Method::GET, [resource]) => {
                 let log = self.log.borrow();
                 let metadata = json!({"resourceVersion": log.len().to_string()});
-                Ok(respond_with(StatusCode::OK, &json!({"metadata": metadata, "items": current(&log, resource)})))
+                Ok(respond_with(
+                    StatusCode::OK,
+                    &json!({"metadata": metadata, "items": current_objects(&log, resource)}),
+                ))
             }
             (&Method::POST, ["namespaces", namespace, target @ ..]) => {
                 let mut object: Value = serde_json::from_slice(&body.collect().await?.to_bytes())?;
@@ -170,7 +173,7 @@ impl Write {
     }
 }
 
-fn current(log: &[Write], resource: &str) -> Vec<Value> {
+fn current_objects(log: &[Write], resource: &str) -> Vec<Value> {
     let mut objects: Vec<Value> = Vec::new();
     for write in log.iter().filter(|write| write.resource == resource) {
         objects.retain(|object| !same_name(object, &write.object));
@@ -179,8 +182,8 @@ fn current(log: &[Write], resource: &str) -> Vec<Value> {
     objects
 }
 
-fn same_name(one: &Value, other: &Value) -> bool {
-    ["namespace", "name"].iter().all(|field| one["metadata"][field] == other["metadata"][field])
+fn same_name(a: &Value, b: &Value) -> bool {
+    ["namespace", "name"].iter().all(|field| a["metadata"][field] == b["metadata"][field])
 }
 
 fn kubeconfig(address: SocketAddr) -> Value {

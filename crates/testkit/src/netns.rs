@@ -31,26 +31,26 @@ pub fn enter(path: &str) {
 pub struct Namespace(String);
 
 impl Namespace {
-    /// Creates a namespace whose name ends in `what`.
+    /// Creates a namespace whose name ends in `suffix`.
     ///
     /// # Errors
     /// `ip` failed; the error has its output.
-    pub fn new(what: &str) -> anyhow::Result<Self> {
+    pub fn new(suffix: &str) -> anyhow::Result<Self> {
         static NEXT: AtomicU32 = AtomicU32::new(0);
-        let name = format!("tt{}n{}{what}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
+        let name = format!("tt{}n{}{suffix}", std::process::id(), NEXT.fetch_add(1, Ordering::Relaxed));
         ip(&["netns", "add", &name])?;
         let namespace = Self(name);
         namespace.ip(&["link", "set", "lo", "up"])?;
         Ok(namespace)
     }
 
-    /// Its name.
+    /// The namespace's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.0
     }
 
-    /// Its file.
+    /// The path of the namespace's file.
     #[must_use]
     pub fn path(&self) -> String {
         format!("/run/netns/{}", self.0)
@@ -95,7 +95,7 @@ impl Namespace {
     {
         self.run(move || match tokio::runtime::Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => runtime.block_on(work()),
-            Err(error) => panic!("no runtime: {error}"),
+            Err(error) => panic!("failed to build a runtime: {error}"),
         })
     }
 
@@ -118,8 +118,8 @@ impl Namespace {
     ///
     /// # Errors
     /// The connection or the read failed.
-    pub fn ask(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
-        self.run(move || ask(address, port))
+    pub fn fetch(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
+        self.run(move || fetch(address, port))
     }
 
     /// Whether packets to an address are silently dropped: nothing has come back by the time `witness`, which is
@@ -127,24 +127,29 @@ impl Namespace {
     ///
     /// # Errors
     /// The witness cannot be reached.
-    pub fn is_ignored_by(&self, address: Ipv4Addr, port: u16, (witness, at): (Ipv4Addr, u16)) -> std::io::Result<bool> {
+    pub fn is_blackholed(
+        &self,
+        address: Ipv4Addr,
+        port: u16,
+        (witness, witness_port): (Ipv4Addr, u16),
+    ) -> std::io::Result<bool> {
         self.block_on(move || async move {
             let mut connecting = pin!(tokio::net::TcpStream::connect((address, port)));
-            let mut unanswered = false;
+            let mut pending = false;
             // The first poll sends. Each response from the witness lets the kernel report what has arrived in the
             // meantime.
             for _ in 0..4 {
-                unanswered = poll_fn(|context| Poll::Ready(connecting.as_mut().poll(context).is_pending())).await;
-                if !unanswered {
+                pending = poll_fn(|context| Poll::Ready(connecting.as_mut().poll(context).is_pending())).await;
+                if !pending {
                     break;
                 }
                 let response = async {
-                    let mut witness = tokio::net::TcpStream::connect((witness, at)).await?;
+                    let mut witness = tokio::net::TcpStream::connect((witness, witness_port)).await?;
                     tokio::io::copy(&mut witness, &mut tokio::io::sink()).await
                 };
                 tokio::time::timeout(TIMEOUT, response).await??;
             }
-            Ok(unanswered)
+            Ok(pending)
         })
     }
 
@@ -152,14 +157,14 @@ impl Namespace {
     ///
     /// # Errors
     /// The kernel's list of sockets cannot be read.
-    pub fn hears_of_rules(&self) -> std::io::Result<bool> {
+    pub fn has_nft_monitor(&self) -> std::io::Result<bool> {
         // NETLINK_NETFILTER, and the bit of NFNLGRP_NFTABLES.
         const FAMILY: &str = "12";
         const GROUP: u32 = 1 << 6;
         let sockets = self.run(|| fs::read_to_string("/proc/thread-self/net/netlink"))?;
         Ok(sockets.lines().any(|line| {
-            let mut words = line.split_whitespace().skip(1);
-            let (family, groups) = (words.next(), words.nth(1));
+            let mut columns = line.split_whitespace().skip(1);
+            let (family, groups) = (columns.next(), columns.nth(1));
             family == Some(FAMILY) && groups.is_some_and(|g| u32::from_str_radix(g, 16).is_ok_and(|g| g & GROUP != 0))
         }))
     }
@@ -176,7 +181,7 @@ impl Drop for Namespace {
 ///
 /// # Errors
 /// The connection or the read failed.
-pub fn ask(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
+pub fn fetch(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
     let mut stream = TcpStream::connect_timeout(&SocketAddr::from((address, port)), TIMEOUT)?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     let mut response = String::new();
@@ -190,4 +195,32 @@ fn ip(arguments: &[&str]) -> anyhow::Result<String> {
         bail!("ip {}: {}", arguments.join(" "), String::from_utf8_lossy(&output.stderr));
     }
     Ok(String::from_utf8(output.stdout)?)
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `fetch`")]
+pub fn ask(address: Ipv4Addr, port: u16) -> std::io::Result<String> {
+    fetch(address, port)
+}
+
+impl Namespace {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `fetch`")]
+    pub fn ask(&self, address: Ipv4Addr, port: u16) -> std::io::Result<String> {
+        self.fetch(address, port)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_blackholed`")]
+    pub fn is_ignored_by(&self, address: Ipv4Addr, port: u16, arg3: (Ipv4Addr, u16)) -> std::io::Result<bool> {
+        self.is_blackholed(address, port, arg3)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `has_nft_monitor`")]
+    pub fn hears_of_rules(&self) -> std::io::Result<bool> {
+        self.has_nft_monitor()
+    }
 }

@@ -18,13 +18,17 @@ const SHORT_INTERVAL: Duration = Duration::from_millis(10);
 ///
 /// # Errors
 /// The last error, once the deadline has passed.
-pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> anyhow::Result<T>) -> anyhow::Result<T> {
+pub fn until<T>(
+    description: &str,
+    timeout: Duration,
+    mut check: impl FnMut() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     let deadline = Instant::now() + timeout;
     loop {
         match check() {
             Ok(found) => return Ok(found),
             Err(reason) if Instant::now() >= deadline => {
-                bail!("{what}: not within {} s: {reason:#}", timeout.as_secs_f64())
+                bail!("{description}: not within {} s: {reason:#}", timeout.as_secs_f64())
             }
             Err(_) => std::thread::sleep(INTERVAL),
         }
@@ -35,7 +39,7 @@ pub fn until<T>(what: &str, timeout: Duration, mut check: impl FnMut() -> anyhow
 ///
 /// # Errors
 /// The deadline has passed.
-pub async fn found<T, F>(what: &str, timeout: Duration, mut check: impl FnMut() -> F) -> anyhow::Result<T>
+pub async fn found<T, F>(description: &str, timeout: Duration, mut check: impl FnMut() -> F) -> anyhow::Result<T>
 where
     F: Future<Output = Option<T>>,
 {
@@ -45,7 +49,7 @@ where
             return Ok(found);
         }
         if Instant::now() >= deadline {
-            bail!("{what}: not within {} s", timeout.as_secs_f64());
+            bail!("{description}: not within {} s", timeout.as_secs_f64());
         }
         tokio::time::sleep(SHORT_INTERVAL).await;
     }
@@ -55,8 +59,8 @@ where
 ///
 /// # Errors
 /// The deadline has passed.
-pub async fn holds(what: &str, mut condition: impl FnMut() -> bool) -> anyhow::Result<()> {
-    found(what, TIMEOUT, || std::future::ready(condition().then_some(()))).await
+pub async fn holds(description: &str, mut condition: impl FnMut() -> bool) -> anyhow::Result<()> {
+    found(description, TIMEOUT, || std::future::ready(condition().then_some(()))).await
 }
 
 #[cfg(test)]
@@ -78,11 +82,11 @@ mod tests {
     #[tokio::test]
     async fn polls_asynchronously() {
         let mut attempts = 0;
-        let came = holds("three", || {
+        let wait = holds("three", || {
             attempts += 1;
             attempts == 3
         });
-        assert!(came.await.is_ok());
+        assert!(wait.await.is_ok());
         let never = found::<(), _>("never", Duration::ZERO, || async { None }).await;
         assert_eq!(never.map_err(|error| error.to_string()), Err("never: not within 0 s".to_owned()));
     }

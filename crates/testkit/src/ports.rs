@@ -8,11 +8,11 @@ use anyhow::bail;
 
 /// Below the kernel's ephemeral range, so that an outgoing connection cannot take the port of a process that is briefly
 /// down. (`trireme up` assigns ports from 20000 to 29000.)
-const FIRST: u16 = 10_000;
-const COUNT: u16 = 9_000;
+const FIRST_PORT: u16 = 10_000;
+const PORT_COUNT: u16 = 9_000;
 
 /// The locks that reserve this process's ports against other test processes. They are released when it exits.
-static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
+static LOCKS: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// Reserves a TCP port on 127.0.0.1 until this process exits, whether or not anything listens on it.
 ///
@@ -21,26 +21,26 @@ static HELD: Mutex<Vec<File>> = Mutex::new(Vec::new());
 pub fn reserve() -> anyhow::Result<u16> {
     let directory = std::env::temp_dir().join("trireme-test-ports");
     fs::create_dir_all(&directory)?;
-    let mut held = HELD.lock().unwrap_or_else(PoisonError::into_inner);
-    let start = u16::try_from(std::process::id() % u32::from(COUNT))?;
-    for step in 0..COUNT {
-        let port = FIRST + (start + step) % COUNT;
+    let mut locks = LOCKS.lock().unwrap_or_else(PoisonError::into_inner);
+    let start = u16::try_from(std::process::id() % u32::from(PORT_COUNT))?;
+    for offset in 0..PORT_COUNT {
+        let port = FIRST_PORT + (start + offset) % PORT_COUNT;
         let lock = File::options().create(true).append(true).open(directory.join(port.to_string()))?;
         if lock.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            held.push(lock);
+            locks.push(lock);
             return Ok(port);
         }
     }
-    bail!("no free port from {FIRST} to {}", FIRST + COUNT)
+    bail!("no free port from {FIRST_PORT} to {}", FIRST_PORT + PORT_COUNT)
 }
 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn a_port_is_given_once() -> anyhow::Result<()> {
-        let (one, other) = (super::reserve()?, super::reserve()?);
-        assert_ne!(one, other);
-        drop((std::net::TcpListener::bind(("127.0.0.1", one))?, std::net::TcpListener::bind(("127.0.0.1", other))?));
+    fn reserved_ports_are_distinct() -> anyhow::Result<()> {
+        let (first, second) = (super::reserve()?, super::reserve()?);
+        assert_ne!(first, second);
+        drop((std::net::TcpListener::bind(("127.0.0.1", first))?, std::net::TcpListener::bind(("127.0.0.1", second))?));
         Ok(())
     }
 }

@@ -9,10 +9,10 @@
 //! | `/stall?seconds=N` | 200 after that delay (30 by default) |
 //! | `/unready`, `/ready` | 200, and switches `/readyz` |
 //!
-//! `ECHO_PORT` (8080), `ECHO_UNREADY=1`, `ECHO_EXIT=N` (exits immediately with that code). Since the image contains only
-//! this binary, it is also the tool for `kubectl exec`: `/echo env`, `/echo cat FILE…`, `/echo ls DIR`,
-//! `/echo stdin` (copies standard input to standard output), `/echo sleep SECONDS`, `/echo get URL-without-scheme`,
-//! `/echo resolve NAME`.
+//! `ECHO_PORT` (8080), `ECHO_UNREADY=1`, `ECHO_EXIT=N` (exits immediately with that code). Since the image contains
+//! only this binary, it is also the tool for `kubectl exec`: `/echo env`, `/echo cat FILE…`, `/echo ls DIR`, `/echo
+//! stdin` (copies standard input to standard output), `/echo sleep SECONDS`, `/echo get URL-without-scheme`, `/echo
+//! resolve NAME`.
 #![allow(clippy::print_stdout, reason = "a container's log is its standard output")]
 
 mod server;

@@ -19,27 +19,27 @@ use signal_hook::{
 use tiny_http::{Header, Request, Response, Server};
 
 /// How long in-flight requests may take to complete after SIGTERM.
-const GRACE: Duration = Duration::from_millis(200);
+const GRACE_PERIOD: Duration = Duration::from_millis(200);
 
 /// Serves until SIGTERM or a request to `/exit`, and returns the exit code.
 pub(crate) fn serve() -> io::Result<u8> {
-    if let Some(code) = number("ECHO_EXIT") {
+    if let Some(code) = env_u8("ECHO_EXIT") {
         log(format_args!("exiting with code {code} (ECHO_EXIT)"));
         return Ok(code);
     }
     let port = std::env::var("ECHO_PORT").ok().and_then(|p| p.parse::<u16>().ok()).unwrap_or(8080);
     let server = Arc::new(Server::http(("0.0.0.0", port)).map_err(io::Error::other)?);
     let unready = Arc::new(AtomicBool::new(std::env::var("ECHO_UNREADY").is_ok_and(|v| v == "1")));
-    let (exit, exits) = mpsc::channel();
+    let (exit, exit_rx) = mpsc::channel();
     stop_on_signal(exit.clone())?;
-    log(format_args!("{} serves on port {port}", name()));
+    log(format_args!("{} serves on port {port}", pod_name()));
     thread::spawn(move || {
         for request in server.incoming_requests() {
             let (unready, exit) = (unready.clone(), exit.clone());
             thread::spawn(move || respond(request, &unready, &exit));
         }
     });
-    exits.recv().map_err(io::Error::other)
+    exit_rx.recv().map_err(io::Error::other)
 }
 
 /// Unlike `println!`, does not panic when the container runtime has closed the pipe.
@@ -52,9 +52,9 @@ fn stop_on_signal(exit: mpsc::Sender<u8>) -> io::Result<()> {
     thread::spawn(move || {
         if signals.forever().next().is_some() {
             log(format_args!("received a stop signal"));
-            thread::sleep(GRACE);
+            thread::sleep(GRACE_PERIOD);
             // The receiver is dropped only when the process is already exiting.
-            let _gone = exit.send(0);
+            let _closed = exit.send(0);
         }
     });
     Ok(())
@@ -66,41 +66,41 @@ fn respond(request: Request, unready: &AtomicBool, exit: &mpsc::Sender<u8>) {
     let parameter = |name: &str| {
         query.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('=')).and_then(|v| v.parse::<u16>().ok())
     };
-    let (mut code, mut end) = (200, None);
+    let (mut code, mut exit_code) = (200, None);
     match path {
         "/readyz" if unready.load(Ordering::Relaxed) => code = 503,
         "/fail" => code = parameter("code").unwrap_or(500),
-        "/exit" => end = Some(parameter("code").and_then(|c| u8::try_from(c).ok()).unwrap_or(1)),
+        "/exit" => exit_code = Some(parameter("code").and_then(|c| u8::try_from(c).ok()).unwrap_or(1)),
         "/stall" => thread::sleep(Duration::from_secs(parameter("seconds").unwrap_or(30).into())),
         "/unready" => unready.store(true, Ordering::Relaxed),
         "/ready" => unready.store(false, Ordering::Relaxed),
         _ => {}
     }
-    if !is_probe(path, agent(&request)) {
+    if !is_probe(path, user_agent(&request)) {
         log(format_args!("{} {url} {code}", request.method()));
     }
-    let mut response = Response::from_string(text(&request, &url)).with_status_code(code);
-    if let Ok(header) = Header::from_bytes("X-Pod", name()) {
+    let mut response = Response::from_string(response_body(&request, &url)).with_status_code(code);
+    if let Ok(header) = Header::from_bytes("X-Pod", pod_name()) {
         response.add_header(header);
     }
     // The client may have disconnected.
-    let _gone = request.respond(response);
-    if let Some(code) = end {
-        let _gone = exit.send(code);
+    let _closed = request.respond(response);
+    if let Some(code) = exit_code {
+        let _closed = exit.send(code);
     }
 }
 
 /// Whether the request is a kubelet probe. Probes are too frequent to log.
-fn is_probe(path: &str, agent: &str) -> bool {
-    path == "/readyz" || agent.starts_with("kube-probe/")
+fn is_probe(path: &str, user_agent: &str) -> bool {
+    path == "/readyz" || user_agent.starts_with("kube-probe/")
 }
 
-fn agent(request: &Request) -> &str {
+fn user_agent(request: &Request) -> &str {
     request.headers().iter().find(|h| h.field.equiv("User-Agent")).map_or("", |h| h.value.as_str())
 }
 
-fn text(request: &Request, url: &str) -> String {
-    let mut text = format!("pod: {}\nnode: {}\n{} {url}\n", name(), variable("NODE_NAME"), request.method());
+fn response_body(request: &Request, url: &str) -> String {
+    let mut text = format!("pod: {}\nnode: {}\n{} {url}\n", pod_name(), env_var("NODE_NAME"), request.method());
     if let Some(from) = request.remote_addr() {
         let _infallible = writeln!(text, "from: {from}");
     }
@@ -111,16 +111,16 @@ fn text(request: &Request, url: &str) -> String {
 }
 
 /// The Pod's name: `POD_NAME` (downward API), or else the host name, which defaults to the Pod's name.
-fn name() -> String {
-    let named = variable("POD_NAME");
-    if named.is_empty() { variable("HOSTNAME") } else { named }
+fn pod_name() -> String {
+    let name = env_var("POD_NAME");
+    if name.is_empty() { env_var("HOSTNAME") } else { name }
 }
 
-fn variable(name: &str) -> String {
+fn env_var(name: &str) -> String {
     std::env::var(name).unwrap_or_default()
 }
 
-fn number(name: &str) -> Option<u8> {
+fn env_u8(name: &str) -> Option<u8> {
     std::env::var(name).ok().and_then(|v| v.parse().ok())
 }
 

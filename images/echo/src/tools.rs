@@ -19,7 +19,7 @@ pub(crate) fn run(tool: &str, arguments: &[String]) -> io::Result<()> {
         "say" => writeln!(out, "{}", arguments.join(" ")),
         "write" => match arguments {
             [file, text] => fs::write(file, text),
-            _ => Err(io::Error::other("write FILE TEXT")),
+            _ => Err(io::Error::other("usage: write FILE TEXT")),
         },
         "sleep" => {
             let seconds = arguments.first().and_then(|s| s.parse().ok()).unwrap_or(3600);

@@ -1,7 +1,7 @@
 //! The pause container: process 1 of a Pod's sandbox.
 //!
-//! It holds the sandbox's namespaces open, reaps orphans where the Pod shares its process namespace, and exits immediately
-//! on SIGINT or SIGTERM, which process 1 would otherwise ignore.
+//! It holds the sandbox's namespaces open, reaps orphans where the Pod shares its process namespace, and exits
+//! immediately on SIGINT or SIGTERM, which process 1 would otherwise ignore.
 
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use signal_hook::{

@@ -12,8 +12,8 @@ use serde_json::{Value, json};
 
 use crate::harness::client::Client;
 
-/// The duration of a turn.
-const TURN: Duration = Duration::from_secs(2);
+/// The duration of a turn: one run of one load against one server.
+const TURN_DURATION: Duration = Duration::from_secs(2);
 /// The range of request numbers of each turn, which keeps them unique across turns.
 const REQUESTS_PER_TURN: usize = 1_000_000;
 /// Namespaces and how many Pods each has.
@@ -22,7 +22,7 @@ const SEED_PODS: [(&str, usize); 3] = [("few", 500), ("many", 5000), ("watched",
 const CREATE_NAMESPACE: &str = "nursery";
 
 /// The Pod that is watched.
-pub(super) const WATCHED: &str = "/api/v1/namespaces/watched/pods/pod-0";
+pub(super) const WATCHED_POD: &str = "/api/v1/namespaces/watched/pods/pod-0";
 /// The Pod list of its namespace, which has no other Pods.
 pub(super) const WATCHED_LIST: &str = "/api/v1/namespaces/watched/pods";
 
@@ -37,21 +37,21 @@ pub(super) struct Load {
 /// All loads.
 pub(super) const LOADS: [Load; 5] = [
     Load {
-        name: "get of a Pod",
+        name: "get Pod",
         clients: 8,
         request: |_, number| (Method::GET, pod_path("few", &format!("pod-{}", number % 500)), Bytes::new()),
     },
-    Load { name: "list of 500 Pods", clients: 4, request: |_, _| (Method::GET, pods_path("few"), Bytes::new()) },
-    Load { name: "list of 5,000 Pods", clients: 2, request: |_, _| (Method::GET, pods_path("many"), Bytes::new()) },
+    Load { name: "list 500 Pods", clients: 4, request: |_, _| (Method::GET, pods_path("few"), Bytes::new()) },
+    Load { name: "list 5,000 Pods", clients: 2, request: |_, _| (Method::GET, pods_path("many"), Bytes::new()) },
     Load {
-        name: "create of a Pod",
+        name: "create Pod",
         clients: 8,
         request: |client, number| (Method::POST, pods_path(CREATE_NAMESPACE), pod(&format!("pod-{client}-{number}"))),
     },
     Load {
-        name: "patch of a Pod",
+        name: "patch Pod",
         clients: 8,
-        request: |client, number| (Method::PATCH, pod_path("few", &format!("pod-{client}")), change(number)),
+        request: |client, number| (Method::PATCH, pod_path("few", &format!("pod-{client}")), merge_patch(number)),
     },
 ];
 
@@ -61,7 +61,7 @@ impl Load {
         let started = Instant::now();
         let requests = clients.iter().take(self.clients).enumerate().map(|(client, connection)| async move {
             let mut completed = 0;
-            while started.elapsed() < TURN {
+            while started.elapsed() < TURN_DURATION {
                 let (method, path, body) = (self.request)(client, turn * REQUESTS_PER_TURN + completed);
                 connection.send(method, &path, body).await?;
                 completed += 1;
@@ -106,7 +106,7 @@ pub(super) async fn clear(client: &Client) -> anyhow::Result<()> {
 }
 
 /// A merge patch that changes something every time.
-pub(super) fn change(number: usize) -> Bytes {
+pub(super) fn merge_patch(number: usize) -> Bytes {
     json!({"metadata": {"annotations": {"example.com/change": number.to_string()}}}).to_string().into()
 }
 
@@ -120,8 +120,8 @@ fn pod_path(namespace: &str, name: &str) -> String {
 
 /// A Pod with this name. It is serialized only once, because the load generator shares the CPUs with the servers.
 fn pod(name: &str) -> Bytes {
-    static PRINTED: LazyLock<String> = LazyLock::new(|| template("$NAME").to_string());
-    PRINTED.replacen("$NAME", name, 1).into()
+    static SERIALIZED: LazyLock<String> = LazyLock::new(|| template("$NAME").to_string());
+    SERIALIZED.replacen("$NAME", name, 1).into()
 }
 
 /// A typical Pod of a Deployment: an application and a proxy sidecar.

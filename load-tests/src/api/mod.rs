@@ -21,16 +21,16 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use trireme_pki::Pki;
 
 use crate::{
+    cpu,
     harness::{
         client::Client,
-        machine::{Machine, Moment},
+        machine::{CpuSnapshot, Machine},
         server::{Binaries, Server},
         table::{Table, median},
     },
     memory::Memory,
-    processor,
 };
-use loads::{LOADS, WATCHED, WATCHED_LIST};
+use loads::{LOADS, WATCHED_LIST, WATCHED_POD};
 use watchers::Watchers;
 
 /// How many times both are started, each time on an empty store.
@@ -38,11 +38,11 @@ const STARTS: usize = 5;
 /// The number of clients per load.
 const CLIENTS: usize = 8;
 /// The number of events that each watcher receives per turn.
-const EVENTS: usize = 10;
+const EVENTS_PER_TURN: usize = 10;
 /// Lets a turn's background work finish, so that its CPU time does not count for the next turn.
 const COOLDOWN: Duration = Duration::from_millis(500);
 /// The idle time before memory is measured. A garbage-collected runtime releases memory late.
-const IDLE: Duration = Duration::from_secs(30);
+const IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// Options of the API server benchmark.
 #[derive(Debug, clap::Args)]
@@ -80,15 +80,15 @@ struct Comparison {
 /// Prints the machine's load and the results table.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     // Each watcher is a connection.
-    let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, files, files)?;
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
     let machine = Machine::sample().await?;
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
     let mut comparison =
-        Comparison::begin(&Binaries::both(&options.etcd, &options.kube_apiserver)?, &pki, machine).await?;
-    tokio::time::sleep(IDLE).await;
-    comparison.memory("idle", resident)?;
+        Comparison::start(&Binaries::both(&options.etcd, &options.kube_apiserver)?, &pki, machine).await?;
+    tokio::time::sleep(IDLE_TIME).await;
+    comparison.record_memory("idle", resident)?;
     for side in &comparison.sides {
         loads::seed(&side.clients).await?;
     }
@@ -97,12 +97,12 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     for round in 1..=options.rounds {
         comparison.round(round, true).await?;
     }
-    tokio::time::sleep(IDLE).await;
-    comparison.memory("with 5,501 Pods", resident)?;
-    comparison.memory("at most", Memory::peak)?;
+    tokio::time::sleep(IDLE_TIME).await;
+    comparison.record_memory("with 5,501 Pods", resident)?;
+    comparison.record_memory("at peak", Memory::peak)?;
     for round in 0..options.watcher_rounds {
         for side in order(round) {
-            comparison.events(side, options.watchers).await?;
+            comparison.measure_watch(side, options.watchers).await?;
         }
     }
     println!("{}\n\n{}", comparison.machine.description()?, comparison.table);
@@ -120,14 +120,14 @@ fn order(round: usize) -> [usize; 2] {
 
 impl Comparison {
     /// Starts both servers several times, and leaves the last pair running.
-    async fn begin(binaries: &[Binaries; 2], pki: &Pki, machine: Machine) -> anyhow::Result<Self> {
+    async fn start(binaries: &[Binaries; 2], pki: &Pki, machine: Machine) -> anyhow::Result<Self> {
         let mut table = Table::default();
         let mut started = [None, None];
         for round in 0..STARTS {
             started = [None, None];
             for side in order(round) {
                 let server = Server::start(&binaries[side], pki).await?;
-                table.record("start to ready, seconds", side, server.readied.as_secs_f64());
+                table.record("startup time, s", side, server.startup_time.as_secs_f64());
                 started[side] = Some(Side { clients: server.clients(CLIENTS).await?, server });
             }
         }
@@ -141,19 +141,19 @@ impl Comparison {
     }
 
     /// Runs every load once on each side.
-    async fn round(&mut self, round: usize, counts: bool) -> anyhow::Result<()> {
+    async fn round(&mut self, round: usize, is_measured: bool) -> anyhow::Result<()> {
         for load in &LOADS {
             for side in order(round) {
-                let own = self.pids();
+                let pids = self.pids();
                 let Side { server, clients } = &self.sides[side];
-                let (started, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
+                let (started, before) = (CpuSnapshot::now(&pids)?, cpu::process_seconds(&server.pids())?);
                 let (completed, seconds) = load.run(clients, round).await?;
                 tokio::time::sleep(COOLDOWN).await;
-                let used = processor::used(&server.pids())? - before;
-                if counts {
-                    self.machine.record(&started, &own)?;
-                    self.table.record(&format!("{}, a second", load.name), side, completed / seconds);
-                    self.table.record(&format!("{}, processor ms", load.name), side, used * 1e3 / completed);
+                let cpu_seconds = cpu::process_seconds(&server.pids())? - before;
+                if is_measured {
+                    self.machine.record(&started, &pids)?;
+                    self.table.record(&format!("{}, requests/s", load.name), side, completed / seconds);
+                    self.table.record(&format!("{}, CPU ms/request", load.name), side, cpu_seconds * 1e3 / completed);
                 }
                 loads::clear(clients.first().context("no client")?).await?;
             }
@@ -162,31 +162,31 @@ impl Comparison {
     }
 
     /// Sends events one at a time to this many watchers of one side.
-    async fn events(&mut self, side: usize, watchers: usize) -> anyhow::Result<()> {
-        let own = self.pids();
+    async fn measure_watch(&mut self, side: usize, watchers: usize) -> anyhow::Result<()> {
+        let pids = self.pids();
         let server = &self.sides[side].server;
         // The load clients have been idle for a long time, so the server may have closed their connections.
-        let client = server.access.connect().await?;
-        let watcher_set = Watchers::start_all(&server.access, WATCHED_LIST, watchers).await?;
+        let client = server.connector.connect().await?;
+        let watcher_set = Watchers::start_all(&server.connector, WATCHED_LIST, watchers).await?;
         // The initial event for the existing Pod.
         watcher_set.wait_for_events(1).await?;
         tokio::time::sleep(COOLDOWN).await;
-        let (started, before) = (Moment::now(&own)?, processor::used(&server.pids())?);
-        let mut took = Vec::with_capacity(EVENTS);
-        for event in 1..=EVENTS {
+        let (started, before) = (CpuSnapshot::now(&pids)?, cpu::process_seconds(&server.pids())?);
+        let mut latencies = Vec::with_capacity(EVENTS_PER_TURN);
+        for event in 1..=EVENTS_PER_TURN {
             let started = Instant::now();
-            let change = client.send(Method::PATCH, WATCHED, loads::change(event));
-            tokio::try_join!(change, watcher_set.wait_for_events(event + 1))?;
-            took.push(started.elapsed().as_secs_f64() * 1e3);
+            let patch = client.send(Method::PATCH, WATCHED_POD, loads::merge_patch(event));
+            tokio::try_join!(patch, watcher_set.wait_for_events(event + 1))?;
+            latencies.push(started.elapsed().as_secs_f64() * 1e3);
             tokio::time::sleep(COOLDOWN).await;
         }
-        let used = processor::used(&server.pids())? - before;
-        self.machine.record(&started, &own)?;
+        let cpu_seconds = cpu::process_seconds(&server.pids())? - before;
+        self.machine.record(&started, &pids)?;
         let label = format!("event to {watchers} watchers");
-        self.table.record(&format!("{label}, ms until the last has it"), side, median(&took));
-        self.table.record(&format!("{label}, processor ms"), side, used * 1e3 / EVENTS as f64);
-        let held = Memory::of(server.api.pid())?.resident;
-        self.table.record(&format!("memory of the API server with {watchers} watchers, MiB"), side, held);
+        self.table.record(&format!("{label}, fan-out latency, ms"), side, median(&latencies));
+        self.table.record(&format!("{label}, CPU ms/event"), side, cpu_seconds * 1e3 / EVENTS_PER_TURN as f64);
+        let resident_mib = Memory::of(server.api.pid())?.resident;
+        self.table.record(&format!("API server memory with {watchers} watchers, MiB"), side, resident_mib);
         drop(watcher_set);
         // Closing this many connections must not count for the next turn.
         tokio::time::sleep(COOLDOWN).await;
@@ -194,10 +194,10 @@ impl Comparison {
     }
 
     /// Records the API servers' memory usage.
-    fn memory(&mut self, when: &str, held: impl Fn(i32) -> anyhow::Result<f64>) -> anyhow::Result<()> {
+    fn record_memory(&mut self, label: &str, mib: impl Fn(i32) -> anyhow::Result<f64>) -> anyhow::Result<()> {
         for (number, side) in self.sides.iter().enumerate() {
-            let held = held(side.server.api.pid())?;
-            self.table.record(&format!("memory of the API server {when}, MiB"), number, held);
+            let mib = mib(side.server.api.pid())?;
+            self.table.record(&format!("API server memory {label}, MiB"), number, mib);
         }
         Ok(())
     }

@@ -1,11 +1,11 @@
-//! A whole control plane: store, API server, controllers and scheduler.
+//! A complete control plane: store, API server, controllers and scheduler.
 
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
 use tempfile::TempDir;
 use tonic::transport::{Certificate, ClientTlsConfig, Endpoint};
-use trireme_pki::{AuthorityName, Identity, Pair, Pki};
+use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_proto::etcdserverpb::{CompactionRequest, kv_client::KvClient};
 use trireme_testkit::ports;
 
@@ -53,12 +53,17 @@ struct Distribution {
 // === impl Distribution ===
 
 impl Distribution {
-    /// Trireme's services, joined over gRPC as `trireme up` does it.
+    /// Trireme's services, connected over gRPC as in `trireme up`.
     fn trireme() -> anyhow::Result<Self> {
-        let (trireme, port) = (trireme_testkit::program()?, ports::reserve()?);
+        let (trireme, port) = (trireme_testkit::trireme_binary()?, ports::reserve()?);
         let binary = |service: &str| trireme.with_file_name(format!("trireme-{service}"));
         Ok(Self {
-            server: Binaries { store: binary("store"), store_health: "/readyz", api: binary("apiserver"), own: &[] },
+            server: Binaries {
+                store: binary("store"),
+                store_health: "/readyz",
+                api: binary("apiserver"),
+                api_flags: &[],
+            },
             controllers: binary("controllers"),
             scheduler: binary("scheduler"),
             api_flags: vec![format!("--resources-port={port}")],
@@ -72,7 +77,7 @@ impl Distribution {
         };
         let (store, api) = (binary(&peers.etcd, "etcd")?, binary(&peers.kube_apiserver, "kube-apiserver")?);
         Ok(Self {
-            server: Binaries { store, store_health: "/health", api, own: KUBE_APISERVER_FLAGS },
+            server: Binaries { store, store_health: "/health", api, api_flags: KUBE_APISERVER_FLAGS },
             controllers: binary(&peers.kube_controller_manager, "kube-controller-manager")?,
             scheduler: binary(&peers.kube_scheduler, "kube-scheduler")?,
             api_flags: Vec::new(),
@@ -107,7 +112,7 @@ impl Cluster {
 
     /// Connects to the API server as an administrator.
     pub(super) async fn connect(&self) -> anyhow::Result<Client> {
-        self.server.access.connect().await
+        self.server.connector.connect().await
     }
 
     /// The process IDs of the [`COMPONENTS`].
@@ -119,7 +124,7 @@ impl Cluster {
     pub(super) async fn compact(&self, revision: i64) -> anyhow::Result<()> {
         let Pair { cert, key } = self.pki.issue(&Identity::apiserver_store_client())?;
         let tls = ClientTlsConfig::new()
-            .ca_certificate(Certificate::from_pem(self.pki.authority(AuthorityName::Store).certificate()))
+            .ca_certificate(Certificate::from_pem(self.pki.ca(CaName::Store).certificate()))
             .identity(tonic::transport::Identity::from_pem(std::fs::read(cert)?, std::fs::read(key)?));
         let endpoint = Endpoint::from_shared(format!("https://127.0.0.1:{}", self.server.store_port))?;
         let mut store = KvClient::new(endpoint.tls_config(tls)?.connect().await?);
@@ -134,7 +139,7 @@ fn controller_flags(pki: &Pki) -> Vec<String> {
         "--allocate-node-cidrs=true".to_owned(),
         // Room for 16,384 nodes.
         "--cluster-cidr=10.128.0.0/10".to_owned(),
-        format!("--root-ca-file={}", pki.authority_file(AuthorityName::Cluster).display()),
+        format!("--root-ca-file={}", pki.ca_file(CaName::Cluster).display()),
         format!("--service-account-private-key-file={}", pki.service_account_key().display()),
     ]
 }

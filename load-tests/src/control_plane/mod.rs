@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::harness::{
     client::Client,
-    machine::{Machine, Moment},
+    machine::{CpuSnapshot, Machine},
 };
 use cluster::{Cluster, Side};
 use latency::Latencies;
@@ -25,10 +25,10 @@ use report::{Phase, Run, Usage};
 
 /// The largest cluster that Kubernetes supports.
 const CAPACITY: Size = Size { pods: 150_000, nodes: 5000 };
-/// The pause between phases, in which status updates and Events are written.
-const PAUSE: Duration = Duration::from_secs(3);
-/// The pause in capacity mode, which spans several heartbeats of every node.
-const CAPACITY_PAUSE: Duration = Duration::from_secs(30);
+/// The idle time between phases, in which status updates and Events are written.
+const IDLE_TIME: Duration = Duration::from_secs(3);
+/// The idle time in capacity mode, which spans several heartbeats of every node.
+const CAPACITY_IDLE_TIME: Duration = Duration::from_secs(30);
 
 /// Options of the control plane benchmark.
 #[derive(Debug, clap::Args)]
@@ -88,10 +88,10 @@ struct Meter<'a> {
 
 /// Prints a table for each run, then the comparison and the machine's load.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
-    let (sizes, sides, pause) = if options.capacity {
-        (&[CAPACITY][..], &[Side::Trireme][..], CAPACITY_PAUSE)
+    let (sizes, sides, idle_time) = if options.capacity {
+        (&[CAPACITY][..], &[Side::Trireme][..], CAPACITY_IDLE_TIME)
     } else {
-        (&options.sizes[..], &options.sides[..], PAUSE)
+        (&options.sizes[..], &options.sides[..], IDLE_TIME)
     };
     let mut machine = Machine::sample().await?;
     let mut runs = Vec::new();
@@ -99,7 +99,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         for &side in sides {
             let cluster = Cluster::start(side, &options.peers).await?;
             println!("{}", report::header(side, size));
-            let phases = run(&cluster, size, pause, options, &mut machine).await?;
+            let phases = run(&cluster, size, idle_time, options, &mut machine).await?;
             runs.push(Run { side, size, phases });
         }
     }
@@ -111,7 +111,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
 async fn run(
     cluster: &Cluster,
     size: Size,
-    pause: Duration,
+    idle_time: Duration,
     options: &Options,
     machine: &mut Machine,
 ) -> anyhow::Result<Vec<(Phase, Usage)>> {
@@ -128,9 +128,9 @@ async fn run(
         };
         meter.phase(Phase::Untaint, nodes::wait_until_schedulable(client)).await?;
         workload::warm_up(client).await?;
-        meter.phase(Phase::Empty, idle(pause)).await?;
+        meter.phase(Phase::Empty, idle(idle_time)).await?;
         meter.phase(Phase::Create, workload::deploy(client, workload::NAMESPACE, size.pods)).await?;
-        meter.phase(Phase::Hold, idle(pause)).await?;
+        meter.phase(Phase::Hold, idle(idle_time)).await?;
         meter.phase(Phase::Delete, workload::delete_namespace(client, workload::NAMESPACE)).await?;
         cluster.compact(workload::revision(client).await?).await?;
         meter.phase(Phase::Compacted, idle(Duration::from_secs(options.release_wait))).await
@@ -148,18 +148,18 @@ impl Meter<'_> {
     /// Runs `work`, and prints and records what the cluster used meanwhile.
     async fn phase(&mut self, phase: Phase, work: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
         let pids = self.cluster.pids();
-        let (revision, moment) = (workload::revision(self.client).await?, Moment::now(&pids)?);
-        let before = report::components(pids)?;
+        let (revision, snapshot) = (workload::revision(self.client).await?, CpuSnapshot::now(&pids)?);
+        let before = report::sample_components(pids)?;
         self.latencies.clear();
         let started = Instant::now();
         timeout(self.timeout, work).await.with_context(|| format!("{phase}: timed out"))??;
         let usage = Usage {
             seconds: started.elapsed().as_secs_f64(),
-            components: report::since(before, report::components(pids)?),
+            components: report::delta(before, report::sample_components(pids)?),
             slowest_p99: self.latencies.slowest_p99(),
             writes: workload::revision(self.client).await? - revision,
         };
-        self.machine.record(&moment, &pids)?;
+        self.machine.record(&snapshot, &pids)?;
         println!("| {phase} | {usage} |");
         self.phases.push((phase, usage));
         Ok(())

@@ -37,7 +37,7 @@ pub(super) async fn register(client: &Client, count: usize) -> anyhow::Result<()
 pub(super) async fn wait_until_schedulable(client: &Client) -> anyhow::Result<()> {
     loop {
         let nodes = client.get(NODES).await?;
-        let count = |member: &str| nodes.matches(member).count();
+        let count = |field: &str| nodes.matches(field).count();
         if count(r#""taints":"#) == 0 && count(r#""podCIDR":"#) == count(r#""allocatable":"#) {
             return Ok(());
         }

@@ -6,7 +6,7 @@ use super::{
     Size,
     cluster::{COMPONENTS, Side},
 };
-use crate::{memory::Memory, processor};
+use crate::{cpu, memory::Memory};
 
 /// The phases of a run, in order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub(super) enum Phase {
     Create,
     /// Only heartbeats, with all Pods.
     Hold,
-    /// From the namespace's deletion until it is gone.
+    /// From the namespace's deletion until it is removed.
     Delete,
     /// Only heartbeats, after the store was compacted.
     Compacted,
@@ -52,16 +52,16 @@ pub(super) struct Component {
 }
 
 /// The usage of these processes so far.
-pub(super) fn components(pids: [i32; COMPONENTS.len()]) -> anyhow::Result<Vec<Component>> {
+pub(super) fn sample_components(pids: [i32; COMPONENTS.len()]) -> anyhow::Result<Vec<Component>> {
     let sample = |pid| {
-        let (cpu_seconds, resident_mib) = (processor::used(&[pid])?, Memory::of(pid)?.resident);
+        let (cpu_seconds, resident_mib) = (cpu::process_seconds(&[pid])?, Memory::of(pid)?.resident);
         Ok(Component { cpu_seconds, resident_mib, peak_mib: Memory::peak(pid)? })
     };
     pids.into_iter().map(sample).collect()
 }
 
 /// The CPU time between two samples, with the memory of the second.
-pub(super) fn since(before: Vec<Component>, now: Vec<Component>) -> Vec<Component> {
+pub(super) fn delta(before: Vec<Component>, now: Vec<Component>) -> Vec<Component> {
     let pairs = before.into_iter().zip(now);
     pairs.map(|(before, now)| Component { cpu_seconds: now.cpu_seconds - before.cpu_seconds, ..now }).collect()
 }
@@ -69,8 +69,8 @@ pub(super) fn since(before: Vec<Component>, now: Vec<Component>) -> Vec<Componen
 /// The caption and the header of a run's table, which has a row for each phase.
 pub(super) fn header(side: Side, size: Size) -> String {
     format!(
-        "\n{side}, {size}. The parts of each sum are {}.\n\n\
-         | phase | seconds | writes | CPU seconds | MiB at its end | peak MiB so far | p99, ms |\n\
+        "\n{side}, {size}. Totals are broken down as {}.\n\n\
+         | phase | seconds | writes | CPU seconds | final MiB | cumulative peak MiB | p99, ms |\n\
          |---|---|---|---|---|---|---|",
         COMPONENTS.join(" + ")
     )
@@ -78,14 +78,14 @@ pub(super) fn header(side: Side, size: Size) -> String {
 
 /// Compares each of Trireme's runs with its first, and with Kubernetes at the same size.
 pub(super) fn comparison(runs: &[Run]) -> String {
-    let mut table = "| Trireme | time to first size | CPU to first size | Kubernetes' time to Trireme's | \
-                     Kubernetes' CPU to Trireme's |\n|---|---|---|---|---|\n"
+    let mut table = "| Trireme | time vs. first size | CPU vs. first size | time, Kubernetes / Trireme | \
+                     CPU, Kubernetes / Trireme |\n|---|---|---|---|---|\n"
         .to_owned();
-    let of = |side| runs.iter().filter(move |run| run.side == side);
+    let runs_of = |side| runs.iter().filter(move |run| run.side == side);
     for phase in [Phase::Create, Phase::Delete] {
-        for run in of(Side::Trireme) {
-            let peer = of(Side::Kubernetes).find(|peer| peer.size == run.size);
-            let growth = ratios(phase, Some(run), of(Side::Trireme).next());
+        for run in runs_of(Side::Trireme) {
+            let peer = runs_of(Side::Kubernetes).find(|peer| peer.size == run.size);
+            let growth = ratios(phase, Some(run), runs_of(Side::Trireme).next());
             table += &format!("| {phase}, {} | {growth} | {} |\n", run.size, ratios(phase, peer, Some(run)));
         }
     }
@@ -104,7 +104,7 @@ fn ratios(phase: Phase, dividend: Option<&Run>, divisor: Option<&Run>) -> String
 
 impl Usage {
     /// Formats the sum of a value, followed by each component's part.
-    fn split(&self, decimals: usize, value: fn(&Component) -> f64) -> String {
+    fn breakdown(&self, decimals: usize, value: fn(&Component) -> f64) -> String {
         let values = || self.components.iter().map(value);
         let parts: Vec<String> = values().map(|value| format!("{value:.decimals$}")).collect();
         format!("{:.decimals$} ({})", values().sum::<f64>(), parts.join(" + "))
@@ -114,9 +114,9 @@ impl Usage {
 /// The cells of a phase's row, after its name.
 impl fmt::Display for Usage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let cpu = self.split(1, |component| component.cpu_seconds);
-        let resident = self.split(0, |component| component.resident_mib);
-        let peak = self.split(0, |component| component.peak_mib);
+        let cpu = self.breakdown(1, |component| component.cpu_seconds);
+        let resident = self.breakdown(0, |component| component.resident_mib);
+        let peak = self.breakdown(0, |component| component.peak_mib);
         let p99 = self.slowest_p99.map(|p99| p99.as_millis().to_string()).unwrap_or_default();
         write!(f, "{:.1} | {} | {cpu} | {resident} | {peak} | {p99}", self.seconds, self.writes)
     }

@@ -51,7 +51,7 @@ async fn wait_until_bound(client: &Client, namespace: &str, pods: usize) -> anyh
     let path = format!("{NAMESPACES}/{namespace}/pods?watch=1&resourceVersion=0&fieldSelector=spec.nodeName!%3D");
     // The server ends a watch that falls behind. The next one starts with the Pods that are already bound.
     loop {
-        let (mut events, mut bound) = (client.open(Method::GET, &path, Bytes::new()).await?, Additions::default());
+        let (mut events, mut bound) = (client.open(Method::GET, &path, Bytes::new()).await?, AddedCounter::default());
         while let Some(frame) = events.frame().await {
             bound.feed(&frame?.into_data().unwrap_or_default())?;
             if bound.count >= pods {
@@ -61,7 +61,7 @@ async fn wait_until_bound(client: &Client, namespace: &str, pods: usize) -> anyh
     }
 }
 
-/// Deletes a namespace, and waits until it is gone.
+/// Deletes a namespace, and waits until it is removed.
 pub(super) async fn delete_namespace(client: &Client, name: &str) -> anyhow::Result<()> {
     client.send(Method::DELETE, &format!("{NAMESPACES}/{name}"), Bytes::new()).await?;
     while list_namespace(client, name).await?["items"].get(0).is_some() {
@@ -102,13 +102,13 @@ fn deployment(number: usize) -> Value {
 
 /// Counts the `ADDED` events of a watch without parsing them, since the load generator shares the CPUs.
 #[derive(Default)]
-struct Additions {
+struct AddedCounter {
     count: usize,
-    /// The event that has been received in part.
+    /// The partially received event.
     line: Vec<u8>,
 }
 
-impl Additions {
+impl AddedCounter {
     fn feed(&mut self, mut data: &[u8]) -> std::io::Result<()> {
         while data.read_until(b'\n', &mut self.line)? > 0 && self.line.ends_with(b"\n") {
             self.count += usize::from(self.line.starts_with(br#"{"type":"ADDED""#));
@@ -127,7 +127,7 @@ mod tests {
         let events = ["ADDED", "MODIFIED", "ADDED"].map(|kind| format!("{{\"type\":\"{kind}\",\"object\":{{}}}}\n"));
         let events = events.concat();
         for frame_size in 1..=events.len() {
-            let mut additions = Additions::default();
+            let mut additions = AddedCounter::default();
             events.as_bytes().chunks(frame_size).try_for_each(|frame| additions.feed(frame))?;
             assert_eq!(additions.count, 2, "frames of {frame_size} bytes");
         }

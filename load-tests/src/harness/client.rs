@@ -17,13 +17,13 @@ use rustls::{
 };
 use tokio::{net::TcpStream, task::JoinHandle};
 use tokio_rustls::TlsConnector;
-use trireme_pki::{AuthorityName, Identity, Pair, Pki};
+use trireme_pki::{CaName, Identity, Pair, Pki};
 
 /// The HTTP/2 flow control window, the same as client-go's.
-const WINDOW: u32 = 4 << 20;
+const WINDOW_BYTES: u32 = 4 << 20;
 
 /// The connection settings of an API server.
-pub(crate) struct Access {
+pub(crate) struct Connector {
     tls: TlsConnector,
     port: u16,
 }
@@ -35,16 +35,16 @@ pub(crate) struct Client {
     connection: JoinHandle<()>,
 }
 
-// === impl Access ===
+// === impl Connector ===
 
-impl Access {
+impl Connector {
     /// Connects as an administrator to this loopback port.
     pub(crate) fn new(pki: &Pki, port: u16) -> anyhow::Result<Self> {
         let mut roots = RootCertStore::empty();
-        for ca in CertificateDer::pem_file_iter(pki.authority_file(AuthorityName::Cluster))? {
+        for ca in CertificateDer::pem_file_iter(pki.ca_file(CaName::Cluster))? {
             roots.add(ca?)?;
         }
-        let Pair { cert, key } = pki.issue(&Identity::user("figures", Some("system:masters")))?;
+        let Pair { cert, key } = pki.issue(&Identity::user("bench", Some("system:masters")))?;
         let chain: Vec<_> = CertificateDer::pem_file_iter(cert)?.collect::<Result<_, _>>()?;
         let key = PrivateKeyDer::from_pem_file(key)?;
         let mut tls = ClientConfig::builder().with_root_certificates(roots).with_client_auth_cert(chain, key)?;
@@ -57,7 +57,7 @@ impl Access {
         tcp.set_nodelay(true)?;
         let tls = self.tls.connect(ServerName::try_from("localhost")?, tcp).await?;
         let mut settings = http2::Builder::new(TokioExecutor::new());
-        settings.initial_stream_window_size(WINDOW).initial_connection_window_size(WINDOW);
+        settings.initial_stream_window_size(WINDOW_BYTES).initial_connection_window_size(WINDOW_BYTES);
         let (sender, connection) = settings.handshake::<_, Full<Bytes>>(TokioIo::new(tls)).await?;
         // Pending requests report any connection error.
         let connection = tokio::spawn(async move { drop(connection.await) });
@@ -70,12 +70,12 @@ impl Access {
 impl Client {
     /// Sends a request and returns the response body if it succeeded. Patches are merge patches.
     pub(crate) async fn open(&self, method: Method, path: &str, body: Bytes) -> anyhow::Result<Incoming> {
-        let form = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
+        let content_type = if method == Method::PATCH { "application/merge-patch+json" } else { "application/json" };
         let request = Request::builder()
             .method(method.clone())
             .uri(format!("https://localhost:{}{path}", self.port))
-            .header(header::USER_AGENT, "figures")
-            .header(header::CONTENT_TYPE, form)
+            .header(header::USER_AGENT, "bench")
+            .header(header::CONTENT_TYPE, content_type)
             .body(Full::new(body))?;
         let (head, body) = self.sender.clone().send_request(request).await?.into_parts();
         if !head.status.is_success() {

@@ -1,4 +1,4 @@
-//! The parts that the comparisons with Kubernetes share.
+//! Code shared by the benchmarks that compare Trireme with Kubernetes.
 
 pub(crate) mod client;
 pub(crate) mod machine;

@@ -16,10 +16,10 @@ use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::TcpStream,
 };
-use trireme_pki::{AuthorityName, Credentials, Identity, Kubeconfig, Pair, Pki};
+use trireme_pki::{CaName, Credentials, Identity, Kubeconfig, Pair, Pki};
 use trireme_testkit::{poll, ports};
 
-use super::client::{Access, Client};
+use super::client::{Client, Connector};
 
 /// The timeout of one readiness check.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,18 +33,18 @@ pub(crate) struct Binaries {
     pub(crate) store_health: &'static str,
     pub(crate) api: PathBuf,
     /// Flags that only this API server has.
-    pub(crate) own: &'static [&'static str],
+    pub(crate) api_flags: &'static [&'static str],
 }
 
 /// A running store and API server.
 pub(crate) struct Server {
-    pub(crate) access: Access,
+    pub(crate) connector: Connector,
     pub(crate) api: Process,
     pub(crate) store: Process,
     pub(crate) api_port: u16,
     pub(crate) store_port: u16,
     /// The time from starting the API server, on a running and empty store, until it reports ready.
-    pub(crate) readied: Duration,
+    pub(crate) startup_time: Duration,
     /// Dropped last.
     _dir: TempDir,
 }
@@ -60,17 +60,17 @@ pub(crate) struct Process {
 impl Binaries {
     /// Trireme's binaries, then those of Kubernetes.
     pub(crate) fn both(etcd: &Path, kube_apiserver: &Path) -> anyhow::Result<[Self; 2]> {
-        let trireme = trireme_testkit::program()?;
-        let trireme_side = Self {
+        let trireme = trireme_testkit::trireme_binary()?;
+        let trireme_binaries = Self {
             store: trireme.with_file_name("trireme-store"),
             store_health: "/readyz",
             api: trireme.with_file_name("trireme-apiserver"),
             // The OS picks a free port.
-            own: &["--resources-port=0"],
+            api_flags: &["--resources-port=0"],
         };
-        let upstream_side =
-            Self { store: etcd.to_owned(), store_health: "/health", api: kube_apiserver.to_owned(), own: &[] };
-        Ok([trireme_side, upstream_side])
+        let upstream_binaries =
+            Self { store: etcd.to_owned(), store_health: "/health", api: kube_apiserver.to_owned(), api_flags: &[] };
+        Ok([trireme_binaries, upstream_binaries])
     }
 }
 
@@ -82,29 +82,29 @@ impl Server {
     }
 
     /// Like [`Self::start`], with more flags for the API server.
-    pub(crate) async fn start_with(binaries: &Binaries, pki: &Pki, more_flags: &[String]) -> anyhow::Result<Self> {
+    pub(crate) async fn start_with(binaries: &Binaries, pki: &Pki, extra_flags: &[String]) -> anyhow::Result<Self> {
         let dir = tempfile::tempdir()?;
         let store_port = ports::reserve()?;
         let health = ports::reserve()?;
         let flags = store_flags(pki, &dir.path().join("data"), store_port, health)?;
         let store = Process::start(&binaries.store, &flags, dir.path().join("store.log"))?;
-        let serves = || async { serves(health, binaries.store_health).await.ok() };
-        store.wait_until("the store serves", serves).await?;
+        let is_healthy = || async { is_healthy(health, binaries.store_health).await.ok() };
+        store.wait_until("the store is healthy", is_healthy).await?;
 
         let port = ports::reserve()?;
-        let access = Access::new(pki, port)?;
+        let connector = Connector::new(pki, port)?;
         let mut flags = api_flags(pki, store_port, port)?;
-        flags.extend(binaries.own.iter().map(|flag| (*flag).to_owned()));
-        flags.extend_from_slice(more_flags);
+        flags.extend(binaries.api_flags.iter().map(|flag| (*flag).to_owned()));
+        flags.extend_from_slice(extra_flags);
         let started = Instant::now();
         let api = Process::start(&binaries.api, &flags, dir.path().join("api.log"))?;
-        api.wait_until("the API server is ready", || async { is_ready(&access).await.ok() }).await?;
-        let readied = started.elapsed();
-        Ok(Self { access, api, store, api_port: port, store_port, readied, _dir: dir })
+        api.wait_until("the API server is ready", || async { check_ready(&connector).await.ok() }).await?;
+        let startup_time = started.elapsed();
+        Ok(Self { connector, api, store, api_port: port, store_port, startup_time, _dir: dir })
     }
 
     pub(crate) async fn clients(&self, count: usize) -> anyhow::Result<Vec<Client>> {
-        futures::future::try_join_all((0..count).map(|_| self.access.connect())).await
+        futures::future::try_join_all((0..count).map(|_| self.connector.connect())).await
     }
 
     /// Writes a kubeconfig with which a component connects as `identity`.
@@ -113,7 +113,7 @@ impl Server {
         let kubeconfig = Kubeconfig {
             cluster: "benchmark".to_owned(),
             server: url(self.api_port),
-            authority: pki.authority(AuthorityName::Cluster).certificate().to_owned(),
+            authority: pki.ca(CaName::Cluster).certificate().to_owned(),
             user: identity.common_name.clone(),
             credentials: Credentials::Certificate { cert, key },
         };
@@ -125,38 +125,38 @@ impl Server {
     }
 }
 
-async fn is_ready(access: &Access) -> anyhow::Result<()> {
-    let check = async { access.connect().await?.send(Method::GET, "/readyz", Bytes::new()).await };
+async fn check_ready(connector: &Connector) -> anyhow::Result<()> {
+    let check = async { connector.connect().await?.send(Method::GET, "/readyz", Bytes::new()).await };
     tokio::time::timeout(CHECK_TIMEOUT, check).await?
 }
 
 /// Checks a plain HTTP health endpoint.
-pub(crate) async fn serves(port: u16, path: &str) -> anyhow::Result<()> {
+pub(crate) async fn is_healthy(port: u16, path: &str) -> anyhow::Result<()> {
     let check = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut response = String::new();
         stream.read_to_string(&mut response).await?;
-        response.starts_with("HTTP/1.1 200 ").then_some(()).context("it does not serve")
+        response.starts_with("HTTP/1.1 200 ").then_some(()).context("the health check did not return 200")
     };
     tokio::time::timeout(CHECK_TIMEOUT, check).await?
 }
 
-fn store_flags(pki: &Pki, data: &Path, clients: u16, health: u16) -> anyhow::Result<Vec<String>> {
+fn store_flags(pki: &Pki, data: &Path, client_url: u16, health_port: u16) -> anyhow::Result<Vec<String>> {
     let Pair { cert, key } = pki.issue(&Identity::store_member("store", &[]))?;
     let (cert, key) = (cert.display(), key.display());
-    let ca = pki.authority_file(AuthorityName::Store);
+    let ca = pki.ca_file(CaName::Store);
     let ca = ca.display();
-    let (clients, peers) = (url(clients), url(ports::reserve()?));
+    let (client_url, peer_url) = (url(client_url), url(ports::reserve()?));
     Ok(vec![
         "--name=store".to_owned(),
         format!("--data-dir={}", data.display()),
-        format!("--listen-client-urls={clients}"),
-        format!("--advertise-client-urls={clients}"),
-        format!("--listen-peer-urls={peers}"),
-        format!("--initial-advertise-peer-urls={peers}"),
-        format!("--initial-cluster=store={peers}"),
+        format!("--listen-client-urls={client_url}"),
+        format!("--advertise-client-urls={client_url}"),
+        format!("--listen-peer-urls={peer_url}"),
+        format!("--initial-advertise-peer-urls={peer_url}"),
+        format!("--initial-cluster=store={peer_url}"),
         format!("--cert-file={cert}"),
         format!("--key-file={key}"),
         format!("--trusted-ca-file={ca}"),
@@ -164,7 +164,7 @@ fn store_flags(pki: &Pki, data: &Path, clients: u16, health: u16) -> anyhow::Res
         format!("--peer-cert-file={cert}"),
         format!("--peer-key-file={key}"),
         format!("--peer-trusted-ca-file={ca}"),
-        format!("--listen-metrics-urls=http://127.0.0.1:{health}"),
+        format!("--listen-metrics-urls=http://127.0.0.1:{health_port}"),
     ])
 }
 
@@ -173,7 +173,7 @@ fn api_flags(pki: &Pki, store: u16, port: u16) -> anyhow::Result<Vec<String>> {
     let client = pki.issue(&Identity::apiserver_store_client())?;
     Ok(vec![
         format!("--etcd-servers={}", url(store)),
-        format!("--etcd-cafile={}", pki.authority_file(AuthorityName::Store).display()),
+        format!("--etcd-cafile={}", pki.ca_file(CaName::Store).display()),
         format!("--etcd-certfile={}", client.cert.display()),
         format!("--etcd-keyfile={}", client.key.display()),
         "--bind-address=127.0.0.1".to_owned(),
@@ -182,7 +182,7 @@ fn api_flags(pki: &Pki, store: u16, port: u16) -> anyhow::Result<Vec<String>> {
         "--advertise-address=192.0.2.1".to_owned(),
         format!("--tls-cert-file={}", serving.cert.display()),
         format!("--tls-private-key-file={}", serving.key.display()),
-        format!("--client-ca-file={}", pki.authority_file(AuthorityName::Cluster).display()),
+        format!("--client-ca-file={}", pki.ca_file(CaName::Cluster).display()),
         format!("--service-account-key-file={}", pki.service_account_public_key().display()),
         format!("--service-account-signing-key-file={}", pki.service_account_key().display()),
         "--service-account-issuer=https://kubernetes.default.svc.cluster.local".to_owned(),
@@ -198,11 +198,11 @@ fn url(port: u16) -> String {
 // === impl Process ===
 
 impl Process {
-    pub(crate) fn start(program: &Path, flags: &[String], log: PathBuf) -> anyhow::Result<Self> {
+    pub(crate) fn start(binary: &Path, flags: &[String], log: PathBuf) -> anyhow::Result<Self> {
         let file = File::create(&log)?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         command.args(flags).stdin(Stdio::null()).stdout(file.try_clone()?).stderr(file);
-        let child = command.spawn().with_context(|| program.display().to_string())?;
+        let child = command.spawn().with_context(|| binary.display().to_string())?;
         Ok(Self { child, log })
     }
 
@@ -212,11 +212,11 @@ impl Process {
     }
 
     /// Polls until `check` succeeds. The error includes the end of the log.
-    pub(crate) async fn wait_until<F>(&self, what: &str, check: impl FnMut() -> F) -> anyhow::Result<()>
+    pub(crate) async fn wait_until<F>(&self, description: &str, check: impl FnMut() -> F) -> anyhow::Result<()>
     where
         F: Future<Output = Option<()>>,
     {
-        poll::found(what, poll::TIMEOUT, check).await.with_context(|| {
+        poll::found(description, poll::TIMEOUT, check).await.with_context(|| {
             let log = fs::read(&self.log).unwrap_or_default();
             String::from_utf8_lossy(&log[log.len().saturating_sub(LOG_TAIL_BYTES)..]).into_owned()
         })

@@ -23,21 +23,15 @@ impl Table {
 
 impl std::fmt::Display for Table {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        writeln!(f, "| | Trireme | upstream | ratio | of all turns |\n|---|---|---|---|---|")?;
-        for Row { name, results: [trireme_side, upstream_side] } in &self.0 {
-            let mut ratios: Vec<f64> = trireme_side
-                .iter()
-                .zip(upstream_side)
-                .map(|(trireme_side, upstream_side)| trireme_side / upstream_side)
-                .collect();
+        writeln!(f, "| | Trireme | upstream | ratio | ratio range |\n|---|---|---|---|---|")?;
+        for Row { name, results: [trireme, upstream] } in &self.0 {
+            let mut ratios: Vec<f64> =
+                trireme.iter().zip(upstream).map(|(trireme, upstream)| trireme / upstream).collect();
             ratios.sort_by(f64::total_cmp);
             let [Some(lowest), Some(highest)] = [ratios.first(), ratios.last()] else { continue };
-            let (trireme_side, upstream_side) = (shown(median(trireme_side)), shown(median(upstream_side)));
+            let (trireme, upstream) = (format_value(median(trireme)), format_value(median(upstream)));
             let ratio = median(&ratios);
-            writeln!(
-                f,
-                "| {name} | {trireme_side} | {upstream_side} | **{ratio:.2}** | {lowest:.2} to {highest:.2} |"
-            )?;
+            writeln!(f, "| {name} | {trireme} | {upstream} | **{ratio:.2}** | {lowest:.2} to {highest:.2} |")?;
         }
         Ok(())
     }
@@ -51,7 +45,7 @@ pub(crate) fn median(results: &[f64]) -> f64 {
 }
 
 /// Formats a value with only its meaningful digits.
-fn shown(result: f64) -> String {
+fn format_value(result: f64) -> String {
     match result {
         100.0.. => format!("{result:.0}"),
         10.0.. => format!("{result:.1}"),
@@ -66,9 +60,9 @@ mod tests {
     #[test]
     fn turns_are_compared_pair_by_pair() {
         let mut table = Table::default();
-        for (trireme_side, upstream_side) in [(300.0, 100.0), (50.0, 50.0), (80.0, 40.0)] {
-            table.record("gets", 0, trireme_side);
-            table.record("gets", 1, upstream_side);
+        for (trireme, upstream) in [(300.0, 100.0), (50.0, 50.0), (80.0, 40.0)] {
+            table.record("gets", 0, trireme);
+            table.record("gets", 1, upstream);
         }
         table.record("seconds", 0, 0.25);
         table.record("seconds", 1, 4.0);

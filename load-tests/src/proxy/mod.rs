@@ -28,7 +28,7 @@ use services::{CHANGES, PORT, Service};
 
 const CLIENTS: usize = 8;
 /// Keeps one change from being merged with the next.
-const PAUSE: Duration = Duration::from_millis(50);
+const CHANGE_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Options of the proxy benchmark.
 #[derive(Clone, Debug, clap::Args)]
@@ -74,13 +74,13 @@ async fn compare(options: &Options) -> anyhow::Result<()> {
         ("Trireme", &trireme.api.with_file_name("trireme-proxy"), &[][..]),
         ("kube-proxy", &options.kube_proxy, KUBE_PROXY_FLAGS),
     ];
-    println!("| | Services | endpoints | CPU per change, ms | until in the kernel, ms | memory, MiB |");
+    println!("| | Services | endpoints | CPU per change, ms | programming latency, ms | memory, MiB |");
     println!("|---|---|---|---|---|---|");
     let mut created = 0;
     for &size in &options.services {
         services::create(&bench.clients, std::mem::replace(&mut created, size)..size).await?;
-        for (name, program, flags) in proxies {
-            let proxy = Proxy::start(program, flags, &kubeconfig)?;
+        for (name, binary, flags) in proxies {
+            let proxy = Proxy::start(binary, flags, &kubeconfig)?;
             bench.wait_for_endpoint(&proxy, Service(size - 1), Some(0)).await?;
             for (change, endpoints) in CHANGES {
                 let (cpu, latency) = bench.change_endpoints(&proxy, size, endpoints).await?;
@@ -99,10 +99,10 @@ impl Bench {
         let mut latencies = Vec::new();
         for service in (0..self.changes).map(|number| Service(number * (size / self.changes))) {
             let (transactions, started) = (Transactions::subscribe()?, Instant::now());
-            let committed = async { transactions.first().await.map(|()| started.elapsed()) };
+            let committed = async { transactions.wait_for_commit().await.map(|()| started.elapsed()) };
             let ((), latency) = tokio::try_join!(service.set_endpoints(&self.clients[0], endpoints), committed)?;
             latencies.push(latency.as_secs_f64() * 1e3);
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(CHANGE_INTERVAL).await;
             self.wait_for_endpoint(proxy, service, endpoints.last().copied()).await?;
         }
         let cpu = (proxy.settled_cpu_seconds().await? - before) * 1e3 / f64::from(self.changes);

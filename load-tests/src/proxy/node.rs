@@ -65,8 +65,8 @@ impl Transactions {
         Ok(Self(UdpSocket::from_std(socket.into())?))
     }
 
-    /// Waits until the kernel has committed one.
-    pub(super) async fn first(self) -> anyhow::Result<()> {
+    /// Waits until the kernel has committed a transaction.
+    pub(super) async fn wait_for_commit(self) -> anyhow::Result<()> {
         timeout(poll::TIMEOUT, self.0.recv(&mut [0])).await??;
         Ok(())
     }

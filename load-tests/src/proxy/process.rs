@@ -24,7 +24,7 @@ pub(super) struct Proxy(pub(super) Process);
 
 impl Proxy {
     /// Starts it without any rules in the current network namespace.
-    pub(super) fn start(program: &Path, own_flags: &[&str], kubeconfig: &Path) -> anyhow::Result<Self> {
+    pub(super) fn start(binary: &Path, extra_flags: &[&str], kubeconfig: &Path) -> anyhow::Result<Self> {
         ensure!(Command::new("nft").args(["flush", "ruleset"]).status()?.success(), "nft flush ruleset failed");
         let mut flags = vec![
             format!("--kubeconfig={}", kubeconfig.display()),
@@ -36,8 +36,8 @@ impl Proxy {
             "--iptables-min-sync-period=1ms".to_owned(),
             "--iptables-sync-period=1h".to_owned(),
         ];
-        flags.extend(own_flags.iter().map(|flag| (*flag).to_owned()));
-        Process::start(program, &flags, kubeconfig.with_file_name("proxy.log")).map(Self)
+        flags.extend(extra_flags.iter().map(|flag| (*flag).to_owned()));
+        Process::start(binary, &flags, kubeconfig.with_file_name("proxy.log")).map(Self)
     }
 
     /// The CPU seconds of the proxy and of its running and exited children.
@@ -46,7 +46,7 @@ impl Proxy {
         for process in fs::read_dir("/proc")? {
             // Not every entry is a process, and a process may have exited.
             if let Ok(stat) = fs::read_to_string(process?.path().join("stat")) {
-                ticks += ticks_of_family(&stat, self.0.pid()).unwrap_or_default();
+                ticks += ticks_with_children(&stat, self.0.pid()).unwrap_or_default();
             }
         }
         Ok(ticks / nix::unistd::sysconf(nix::unistd::SysconfVar::CLK_TCK)?.context("CLK_TCK")? as f64)
@@ -65,7 +65,7 @@ impl Proxy {
 }
 
 /// The ticks of a process and its exited children, if it is `pid` or a child of it (proc(5): fields 1, 4 and 14 to 17).
-fn ticks_of_family(stat: &str, pid: i32) -> Option<f64> {
+fn ticks_with_children(stat: &str, pid: i32) -> Option<f64> {
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     [stat.split(' ').next()?, *fields.get(1)?].into_iter().find(|id| id.parse() == Ok(pid))?;
     fields.get(11..15)?.iter().map(|field| field.parse::<f64>().ok()).sum()
@@ -78,6 +78,6 @@ mod tests {
     #[test]
     fn a_process_counts_with_its_children() {
         let stat = "20 (nft) S 10 1 1 0 -1 0 0 0 0 0 1 2 4 8 20 0";
-        assert_eq!([10, 20, 1].map(|pid| ticks_of_family(stat, pid)), [Some(15.0), Some(15.0), None]);
+        assert_eq!([10, 20, 1].map(|pid| ticks_with_children(stat, pid)), [Some(15.0), Some(15.0), None]);
     }
 }

@@ -10,14 +10,14 @@ use crate::harness::client::Client;
 
 pub(super) const PORT: u16 = 80;
 /// The endpoints that each Service has at first, and again after all changes.
-const INITIAL: [u8; 2] = [0, 1];
+const INITIAL_ENDPOINTS: [u8; 2] = [0, 1];
 /// Each change, and the endpoints after it. The last endpoint is the newest.
 pub(super) const CHANGES: [(&str, &[u8]); 5] = [
     ("one added", &[0, 1, 2]),
     ("one replaced", &[0, 1, 3]),
-    ("one removed", &INITIAL),
+    ("one removed", &INITIAL_ENDPOINTS),
     ("all removed", &[]),
-    ("first added", &INITIAL),
+    ("first added", &INITIAL_ENDPOINTS),
 ];
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
@@ -55,7 +55,7 @@ impl Service {
             "metadata": {"name": self.name(), "labels": {"kubernetes.io/service-name": self.name()}},
             "addressType": "IPv4",
             "ports": [{"name": "", "port": ENDPOINT_PORT}],
-            "endpoints": self.endpoints(&INITIAL),
+            "endpoints": self.endpoints(&INITIAL_ENDPOINTS),
         });
         client.send(Method::POST, SLICES, slice.to_string().into()).await
     }
@@ -72,13 +72,13 @@ impl Service {
 
 /// Creates the Services with these numbers.
 pub(super) async fn create(clients: &[Client], numbers: Range<u16>) -> anyhow::Result<()> {
-    let shares = clients.iter().enumerate().map(async |(share, client)| {
-        for number in numbers.clone().skip(share).step_by(clients.len()) {
+    let tasks = clients.iter().enumerate().map(async |(index, client)| {
+        for number in numbers.clone().skip(index).step_by(clients.len()) {
             Service(number).create(client).await?;
         }
         anyhow::Ok(())
     });
-    futures::future::try_join_all(shares).await.map(drop)
+    futures::future::try_join_all(tasks).await.map(drop)
 }
 
 pub(super) async fn create_node(client: &Client) -> anyhow::Result<()> {

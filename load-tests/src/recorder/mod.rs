@@ -1,4 +1,4 @@
-//! What the recorder costs the API server, and how its queries scale with the database. Both use SQLite.
+//! The recorder's overhead on the API server, and how its queries scale with the database. Both use SQLite.
 
 mod queries;
 mod writes;
@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use http::Request;
 use kube::Client;
 use serde_json::Value;
-use trireme_testkit::{Cluster, Options as Up};
+use trireme_testkit::{Cluster, Options as ClusterOptions};
 
 /// The size of the benchmark.
 #[derive(clap::Args)]
@@ -28,10 +28,10 @@ pub(crate) struct Options {
 
 /// Prints both tables.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
-    let recorded = || Cluster::up(Up::new("--only store,apiserver,recorder"));
-    writes::measure(options, [Cluster::up(Up::new("--only store,apiserver"))?, recorded()?]).await?;
+    let with_recorder = || Cluster::up(ClusterOptions::new("--only store,apiserver,recorder"));
+    writes::measure(options, [Cluster::up(ClusterOptions::new("--only store,apiserver"))?, with_recorder()?]).await?;
     println!();
-    queries::measure(options.rows, &recorded()?).await
+    queries::measure(options.rows, &with_recorder()?).await
 }
 
 /// The history of a ConfigMap in the default namespace.

@@ -1,6 +1,7 @@
 //! The latency of a history query through the API server, at two sizes of the database.
 //!
-//! The rows are inserted with SQL, since a million API writes would take minutes. An object's rows are spread over the table.
+//! The rows are inserted with SQL, since a million API writes would take minutes. An object's rows are spread over the
+//! table.
 
 use std::ops::Range;
 use std::time::Instant;
@@ -18,7 +19,8 @@ const QUERIES: i64 = 300;
 /// Rows per transaction, so that the recorder's own writes do not time out.
 const CHUNK: usize = 20_000;
 
-/// Inserts the rows $1 to $2 - 1 of $3 objects, of which the first has the number $4. A negative `seq` is never the recorder's.
+/// Inserts the rows $1 to $2 - 1 of $3 objects, of which the first has the number $4. A negative `seq` is never the
+/// recorder's.
 const INSERT: &str = "\
     WITH RECURSIVE numbers(n) AS (SELECT $1 UNION ALL SELECT n + 1 FROM numbers WHERE n + 1 < $2) \
     INSERT INTO recorder_changes \

@@ -1,4 +1,5 @@
-//! Write throughput of two clusters, one with a recorder. They take turns, so that other load on the machine affects both.
+//! Write throughput of two clusters, one with a recorder. They take turns, so that other load on the machine affects
+//! both.
 
 use std::time::{Duration, Instant};
 
@@ -10,12 +11,12 @@ use serde_json::json;
 use trireme_testkit::Cluster;
 
 use super::{Options, history, median};
-use crate::processor;
+use crate::cpu;
 
 const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const VALUE_BYTES: usize = 1024;
 /// Lets the recorder finish a turn's work. Its CPU time counts for that turn.
-const SETTLE: Duration = Duration::from_millis(2500);
+const SETTLE_TIME: Duration = Duration::from_millis(2500);
 
 struct Turn {
     writes: f64,
@@ -37,13 +38,14 @@ pub(super) async fn measure(options: &Options, clusters: [Cluster; 2]) -> anyhow
         let history = history(&clients[1], "load-0").await?;
         ensure!(history["recordedUntil"].is_null() && history["gaps"] == json!([]), "the recorder did not keep up");
     }
-    println!("| recorder | writes a second | relative, median of {} | CPU time a write |", options.rounds);
+    println!("| recorder | writes/s | relative, median of {} | CPU per write |", options.rounds);
     println!("|---|---|---|---|");
-    for (name, own) in ["without", "with"].into_iter().zip(&turns) {
-        let sum = |of: fn(&Turn) -> f64| own.iter().map(of).sum::<f64>();
-        let pairs = own.iter().zip(&turns[0]);
-        let relative =
-            median(pairs.map(|(own, base)| (own.writes / own.seconds) / (base.writes / base.seconds)).collect());
+    for (name, results) in ["without", "with"].into_iter().zip(&turns) {
+        let sum = |field: fn(&Turn) -> f64| results.iter().map(field).sum::<f64>();
+        let pairs = results.iter().zip(&turns[0]);
+        let relative = median(
+            pairs.map(|(turn, baseline)| (turn.writes / turn.seconds) / (baseline.writes / baseline.seconds)).collect(),
+        );
         let writes = sum(|turn| turn.writes);
         let (rate, cpu) = (writes / sum(|turn| turn.seconds), sum(|turn| turn.cpu_seconds) / writes * 1e6);
         println!("| {name} | {rate:.0} | {relative:.3} | {cpu:.0} µs |");
@@ -53,25 +55,25 @@ pub(super) async fn measure(options: &Options, clusters: [Cluster; 2]) -> anyhow
 
 async fn turn(options: &Options, cluster: &Cluster, client: &Client) -> anyhow::Result<Turn> {
     let pids = cluster.processes()?.iter().map(|name| cluster.pid(name)).collect::<anyhow::Result<Vec<_>>>()?;
-    let (start, cpu_before) = (Instant::now(), processor::used(&pids)?);
+    let (start, cpu_before) = (Instant::now(), cpu::process_seconds(&pids)?);
     let end = start + Duration::from_secs(options.seconds);
     let writes: u32 =
         try_join_all((0..options.clients).map(|index| write(client, index, end))).await?.into_iter().sum();
     let seconds = start.elapsed().as_secs_f64();
-    tokio::time::sleep(SETTLE).await;
-    Ok(Turn { writes: writes.into(), seconds, cpu_seconds: processor::used(&pids)? - cpu_before })
+    tokio::time::sleep(SETTLE_TIME).await;
+    Ok(Turn { writes: writes.into(), seconds, cpu_seconds: cpu::process_seconds(&pids)? - cpu_before })
 }
 
 /// Creates, updates and deletes a ConfigMap until `end`. Returns the number of writes.
 async fn write(client: &Client, index: usize, end: Instant) -> anyhow::Result<u32> {
     let name = format!("load-{index}");
-    let own = format!("{CONFIG_MAPS}/{name}");
+    let object_path = format!("{CONFIG_MAPS}/{name}");
     let object =
         |fill: &str| json!({"metadata": {"name": name}, "data": {"key": fill.repeat(VALUE_BYTES)}}).to_string();
     let requests = [
         (Method::POST, CONFIG_MAPS, object("a")),
-        (Method::PUT, &own, object("b")),
-        (Method::DELETE, &own, String::new()),
+        (Method::PUT, &object_path, object("b")),
+        (Method::DELETE, &object_path, String::new()),
     ];
     let mut writes = 0;
     while Instant::now() < end {

@@ -42,8 +42,8 @@ pub(super) struct Cluster {
     dir: TempDir,
 }
 
-/// A watch of the `Scheduled` Events.
-pub(super) struct Scheduled {
+/// A watch of the `ScheduledWatch` Events.
+pub(super) struct ScheduledWatch {
     events: Incoming,
     seen: usize,
 }
@@ -52,17 +52,18 @@ pub(super) struct Scheduled {
 
 impl Cluster {
     pub(super) async fn start(nodes: usize) -> anyhow::Result<Self> {
-        let (dir, resources_port, trireme) = (tempfile::tempdir()?, ports::reserve()?, trireme_testkit::program()?);
+        let (dir, resources_port, trireme) =
+            (tempfile::tempdir()?, ports::reserve()?, trireme_testkit::trireme_binary()?);
         let pki = Pki::open(dir.path())?;
         let binaries = Binaries {
             store: trireme.with_file_name("trireme-store"),
             store_health: "/readyz",
             api: trireme.with_file_name("trireme-apiserver"),
             // No controller would remove the taint of a new node.
-            own: &["--disable-admission-plugins=TaintNodesByCondition"],
+            api_flags: &["--disable-admission-plugins=TaintNodesByCondition"],
         };
         let server = Server::start_with(&binaries, &pki, &[format!("--resources-port={resources_port}")]).await?;
-        let cluster = Self { client: server.access.connect().await?, server, resources_port, pki, dir };
+        let cluster = Self { client: server.connector.connect().await?, server, resources_port, pki, dir };
         let account = json!({"metadata": {"name": "default"}});
         cluster.create("/api/v1/namespaces/default/serviceaccounts", std::iter::once(account)).await?;
         cluster.create("/api/v1/nodes", (0..nodes).map(workload::node)).await?;
@@ -77,7 +78,7 @@ impl Cluster {
         let binary = match side {
             Side::Trireme => {
                 flags.push(format!("--resources-endpoint=https://127.0.0.1:{}", self.resources_port));
-                trireme_testkit::program()?.with_file_name("trireme-scheduler")
+                trireme_testkit::trireme_binary()?.with_file_name("trireme-scheduler")
             }
             Side::Kubernetes => {
                 flags.extend(["--kube-api-qps=100000", "--kube-api-burst=100000"].map(str::to_owned));
@@ -96,9 +97,9 @@ impl Cluster {
         stream::iter(objects).map(post).buffer_unordered(CONCURRENCY).try_collect().await
     }
 
-    pub(super) async fn watch_scheduled(&self) -> anyhow::Result<Scheduled> {
+    pub(super) async fn watch_scheduled(&self) -> anyhow::Result<ScheduledWatch> {
         let path = "/api/v1/namespaces/default/events?watch=true&fieldSelector=reason%3DScheduled";
-        Ok(Scheduled { events: self.client.open(Method::GET, path, Bytes::new()).await?, seen: 0 })
+        Ok(ScheduledWatch { events: self.client.open(Method::GET, path, Bytes::new()).await?, seen: 0 })
     }
 
     /// The Pods that are bound.
@@ -112,9 +113,9 @@ impl Cluster {
     }
 }
 
-// === impl Scheduled ===
+// === impl ScheduledWatch ===
 
-impl Scheduled {
+impl ScheduledWatch {
     /// Waits until this many Events have been recorded in total.
     pub(super) async fn wait_for(&mut self, total: usize) -> anyhow::Result<()> {
         while self.seen < total {

@@ -1,8 +1,8 @@
 //! Compares Trireme's scheduler with kube-scheduler: Pods per CPU-second, and peak memory.
 //!
 //! Each run starts Trireme's store and API server, registers nodes without kubelets, and starts one of the schedulers.
-//! Pods are created in batches. A batch ends when all its Pods have a `Scheduled` Event, so that neither scheduler saves
-//! work by dropping Events. The first batch only warms up. At the end, the placements are verified.
+//! Pods are created in batches. A batch ends when all its Pods have a `Scheduled` Event, so that neither scheduler
+//! saves work by dropping Events. The first batch only warms up. At the end, the placements are verified.
 
 mod cluster;
 mod verify;
@@ -12,12 +12,12 @@ use std::path::PathBuf;
 
 use anyhow::Context as _;
 
-use crate::{harness::table::Table, memory::Memory, processor};
+use crate::{cpu, harness::table::Table, memory::Memory};
 use cluster::{Cluster, Side};
 use workload::Workload;
 
 /// The number of Pods per batch.
-const BATCH: usize = 500;
+const BATCH_SIZE: usize = 500;
 
 /// Options of the scheduler benchmark.
 #[derive(Debug, clap::Args)]
@@ -42,7 +42,7 @@ pub(crate) struct Options {
     kube_scheduler: PathBuf,
 }
 
-/// What a scheduler used in one run.
+/// A scheduler's resource usage in one run.
 struct Usage {
     pods_per_cpu_second: f64,
     peak_mib: f64,
@@ -74,12 +74,12 @@ async fn run(options: &Options, side: Side, workload: Workload, nodes: usize) ->
         cluster.create_pods((first..end).map(|number| workload.pod(number, nodes))).await?;
         scheduled.wait_for(end).await
     };
-    schedule(0, BATCH).await?;
-    let (total, before) = (BATCH + options.pods, processor::used(&[scheduler.pid()])?);
-    for first in (BATCH..total).step_by(BATCH) {
-        schedule(first, total.min(first + BATCH)).await?;
+    schedule(0, BATCH_SIZE).await?;
+    let (total, before) = (BATCH_SIZE + options.pods, cpu::process_seconds(&[scheduler.pid()])?);
+    for first in (BATCH_SIZE..total).step_by(BATCH_SIZE) {
+        schedule(first, total.min(first + BATCH_SIZE)).await?;
     }
-    let seconds = processor::used(&[scheduler.pid()])? - before;
+    let seconds = cpu::process_seconds(&[scheduler.pid()])? - before;
     let peak_mib = Memory::peak(scheduler.pid())?;
     verify::placements(workload, nodes, total, &cluster.placements().await?)?;
     Ok(Usage { pods_per_cpu_second: options.pods as f64 / seconds, peak_mib })

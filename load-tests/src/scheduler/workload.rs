@@ -17,7 +17,8 @@ pub(super) enum Workload {
     Basic,
     /// A hard spread constraint over three zones (TopologySpreading).
     Spread,
-    /// Required anti-affinity by hostname, in groups that each take two fifths of the nodes (SchedulingPodAntiAffinity).
+    /// Required anti-affinity by hostname, in groups that each take two fifths of the nodes
+    /// (SchedulingPodAntiAffinity).
     AntiAffinity,
 }
 

@@ -8,11 +8,11 @@ use std::{
 
 use anyhow::Context as _;
 use tempfile::TempDir;
-use trireme_pki::{AuthorityName, Identity, Pair, Pki};
+use trireme_pki::{CaName, Identity, Pair, Pki};
 use trireme_testkit::ports;
 
 use crate::{
-    harness::server::{Process, serves},
+    harness::server::{Process, is_healthy},
     memory::Memory,
 };
 
@@ -20,7 +20,7 @@ use crate::{
 const QUOTA_BYTES: u64 = 8 << 30;
 
 pub(super) struct Cluster {
-    program: PathBuf,
+    binary: PathBuf,
     members: Vec<Member>,
     processes: Vec<Process>,
     /// Dropped last.
@@ -35,7 +35,7 @@ struct Member {
 }
 
 impl Cluster {
-    pub(super) async fn start(program: &Path, size: usize, pki: &Pki) -> anyhow::Result<Self> {
+    pub(super) async fn start(binary: &Path, size: usize, pki: &Pki) -> anyhow::Result<Self> {
         let dir = tempfile::tempdir()?;
         let url = || anyhow::Ok(format!("https://127.0.0.1:{}", ports::reserve()?));
         let peers = (0..size).map(|number| Ok((format!("store-{number}"), url()?)));
@@ -58,7 +58,7 @@ impl Cluster {
             flags.extend(tls_flags(pki, &name)?);
             members.push(Member { name, flags, client_url, health_port });
         }
-        let mut cluster = Self { program: program.to_owned(), members, processes: Vec::new(), dir };
+        let mut cluster = Self { binary: binary.to_owned(), members, processes: Vec::new(), dir };
         cluster.restart().await?;
         Ok(cluster)
     }
@@ -68,10 +68,10 @@ impl Cluster {
         self.processes.clear();
         let started = Instant::now();
         for Member { name, flags, .. } in &self.members {
-            self.processes.push(Process::start(&self.program, flags, self.dir.path().join(format!("{name}.log")))?);
+            self.processes.push(Process::start(&self.binary, flags, self.dir.path().join(format!("{name}.log")))?);
         }
         for (member, process) in self.members.iter().zip(&self.processes) {
-            let is_ready = || async { serves(member.health_port, "/readyz").await.ok() };
+            let is_ready = || async { is_healthy(member.health_port, "/readyz").await.ok() };
             process.wait_until("the member is ready", is_ready).await?;
         }
         Ok(started.elapsed())
@@ -88,7 +88,7 @@ impl Cluster {
 
     /// The resident memory of the largest member, in MiB.
     pub(super) fn memory(&self) -> anyhow::Result<f64> {
-        self.pids().into_iter().try_fold(0.0, |largest, pid| Ok(Memory::of(pid)?.resident.max(largest)))
+        self.pids().into_iter().try_fold(0.0, |max, pid| Ok(Memory::of(pid)?.resident.max(max)))
     }
 
     /// The bytes that all members have written to disk (proc(5): `write_bytes` of `io`).
@@ -104,11 +104,11 @@ impl Cluster {
 
 fn tls_flags(pki: &Pki, member: &str) -> anyhow::Result<Vec<String>> {
     let Pair { cert, key } = pki.issue(&Identity::store_member(member, &[]))?;
-    let files = [("cert-file", cert), ("key-file", key), ("trusted-ca-file", pki.authority_file(AuthorityName::Store))];
+    let files = [("cert-file", cert), ("key-file", key), ("trusted-ca-file", pki.ca_file(CaName::Store))];
     let mut flags = Vec::new();
-    for port in ["", "peer-"] {
-        flags.extend(files.iter().map(|(flag, path)| format!("--{port}{flag}={}", path.display())));
-        flags.push(format!("--{port}client-cert-auth=true"));
+    for prefix in ["", "peer-"] {
+        flags.extend(files.iter().map(|(flag, path)| format!("--{prefix}{flag}={}", path.display())));
+        flags.push(format!("--{prefix}client-cert-auth=true"));
     }
     Ok(flags)
 }

@@ -11,11 +11,11 @@ use std::{path::PathBuf, time::Duration};
 use trireme_pki::Pki;
 
 use crate::{
+    cpu,
     harness::{
-        machine::{Machine, Moment},
+        machine::{CpuSnapshot, Machine},
         table::Table,
     },
-    processor,
 };
 use cluster::Cluster;
 use tool::{Load, Request, Tool};
@@ -39,7 +39,7 @@ pub(crate) struct Options {
     /// Number of rounds per cluster.
     #[arg(long, default_value_t = 3)]
     rounds: usize,
-    /// Largest size in MiB of the data for snapshot work and restart time; 0 skips that part.
+    /// Maximum data size in MiB for the snapshot and restart measurements; 0 skips them.
     #[arg(long, default_value_t = 1024)]
     data_mib: usize,
     /// Path of the etcd binary to compare with.
@@ -54,7 +54,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
     let dir = tempfile::tempdir()?;
     let pki = Pki::open(dir.path())?;
     let tool = Tool::new(&options.etcd_benchmark, &pki)?;
-    let store = trireme_testkit::program()?.with_file_name("trireme-store");
+    let store = trireme_testkit::trireme_binary()?.with_file_name("trireme-store");
     let mut machine = Machine::sample().await?;
     for members in options.members.iter().filter(|_| options.rounds > 0) {
         let clusters =
@@ -63,7 +63,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         println!("Members: {members}\n\n{table}");
     }
     if options.data_mib > 0 {
-        println!("| data, MiB | bytes to disk per byte | CPU per write, µs | memory, MiB | restart, s |");
+        println!("| data, MiB | write amplification | CPU per write, µs | memory, MiB | restart, s |");
         println!("|---|---|---|---|---|");
         for divisor in [4, 2, 1] {
             growth::measure(&store, options.data_mib.div_ceil(divisor), &tool, &pki).await?;
@@ -81,14 +81,14 @@ async fn compare(clusters: &[Cluster; 2], rounds: usize, tool: &Tool, machine: &
         for (name, load) in LOADS {
             for side in [round % 2, 1 - round % 2] {
                 let cluster = &clusters[side];
-                let before = processor::used(&cluster.pids())?;
-                table.record(&format!("{name}, per second"), side, tool.run(cluster, load).await?);
+                let before = cpu::process_seconds(&cluster.pids())?;
+                table.record(&format!("{name}, requests/s"), side, tool.run(cluster, load).await?);
                 // The tool counts as another process, so the machine is sampled between turns.
-                let idle = Moment::now(&pids)?;
+                let idle = CpuSnapshot::now(&pids)?;
                 tokio::time::sleep(COOLDOWN).await;
                 machine.record(&idle, &pids)?;
-                let cpu_seconds = processor::used(&cluster.pids())? - before;
-                table.record(&format!("{name}, per CPU-second"), side, load.total as f64 / cpu_seconds);
+                let cpu_seconds = cpu::process_seconds(&cluster.pids())? - before;
+                table.record(&format!("{name}, requests per CPU-second"), side, load.total as f64 / cpu_seconds);
             }
         }
         for (side, cluster) in clusters.iter().enumerate() {

@@ -10,8 +10,8 @@ use serde_json::json;
 /// The number of concurrent clients.
 const CLIENTS: usize = 8;
 /// The number of objects that each client creates per turn.
-const OBJECTS: usize = 60;
-const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const OBJECTS_PER_CLIENT: usize = 60;
+const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 pub(crate) struct Load {
     client: Client,
@@ -27,7 +27,7 @@ impl Load {
     pub(crate) async fn run(&self, sampled: usize) -> anyhow::Result<usize> {
         let clients = (0..CLIENTS).map(|client| async move {
             let mut requests = 0;
-            for _ in 0..OBJECTS {
+            for _ in 0..OBJECTS_PER_CLIENT {
                 requests += self.lifecycle(client, sampled).await?;
             }
             anyhow::Ok(requests)
@@ -39,21 +39,21 @@ impl Load {
     async fn lifecycle(&self, client: usize, sampled: usize) -> anyhow::Result<usize> {
         let trace = self.traces.fetch_add(1, Ordering::Relaxed) + 1;
         // Spread evenly: 10 in a thousand means every hundredth.
-        let recorded = trace * sampled / 1000 != (trace - 1) * sampled / 1000;
-        let parent = format!("00-{trace:032x}-{trace:016x}-{:02x}", u8::from(recorded));
+        let is_sampled = trace * sampled / 1000 != (trace - 1) * sampled / 1000;
+        let traceparent = format!("00-{trace:032x}-{trace:016x}-{:02x}", u8::from(is_sampled));
         let name = format!("load-{client}");
-        let own = format!("{MAPS}/{name}");
+        let object_path = format!("{CONFIG_MAPS}/{name}");
         let object = |value: &str| json!({"metadata": {"name": name}, "data": {"key": value}}).to_string();
         let requests = [
-            (Method::POST, MAPS, object("one")),
-            (Method::GET, &own, String::new()),
-            (Method::PUT, &own, object("two")),
-            (Method::GET, &own, String::new()),
-            (Method::DELETE, &own, String::new()),
+            (Method::POST, CONFIG_MAPS, object("one")),
+            (Method::GET, &object_path, String::new()),
+            (Method::PUT, &object_path, object("two")),
+            (Method::GET, &object_path, String::new()),
+            (Method::DELETE, &object_path, String::new()),
         ];
         let count = requests.len();
         for (method, path, body) in requests {
-            let request = Request::builder().method(method).uri(path).header("traceparent", &parent);
+            let request = Request::builder().method(method).uri(path).header("traceparent", &traceparent);
             let request = request.header("content-type", "application/json").body(body.into_bytes())?;
             self.client.request_text(request).await?;
         }

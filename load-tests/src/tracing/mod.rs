@@ -15,7 +15,7 @@ use sink::Sink;
 use trireme_testkit::{Cluster, Options};
 
 /// Sampled traces per thousand. The first is the baseline.
-const SAMPLED: [usize; 3] = [0, 10, 1000];
+const SAMPLING_RATES: [usize; 3] = [0, 10, 1000];
 /// Every order of the turns, so that no rate always follows the same other one.
 const ORDERS: [[usize; 3]; 6] = [[0, 1, 2], [2, 1, 0], [1, 2, 0], [0, 2, 1], [2, 0, 1], [1, 0, 2]];
 /// Lets a turn's background work finish: exporting span batches, writing files and releasing memory. That CPU time
@@ -26,7 +26,7 @@ const COOLDOWN: Duration = Duration::from_millis(1500);
 struct Turn {
     requests: f64,
     seconds: f64,
-    processor: f64,
+    cpu_seconds: f64,
 }
 
 /// Prints the table.
@@ -36,51 +36,50 @@ pub(crate) async fn measure(rounds: usize) -> anyhow::Result<()> {
     let load = Load::new(crate::client(&cluster).await?);
     // This run only warms up.
     load.run(0).await?;
-    let mut turns = SAMPLED.map(|_| Vec::new());
+    let mut turns = SAMPLING_RATES.map(|_| Vec::new());
     for round in 0..rounds {
-        for kind in ORDERS[round % ORDERS.len()] {
-            turns[kind].push(turn(&cluster, &load, SAMPLED[kind]).await?);
+        for rate in ORDERS[round % ORDERS.len()] {
+            turns[rate].push(turn(&cluster, &load, SAMPLING_RATES[rate]).await?);
         }
     }
-    print(&turns);
-    println!("\nspans that the collector got: {}", sink.spans());
+    print_table(&turns);
+    println!("\nspans received by the collector: {}", sink.spans());
     Ok(())
 }
 
 async fn turn(cluster: &Cluster, load: &Load, sampled: usize) -> anyhow::Result<Turn> {
-    let (started, before) = (Instant::now(), processor(cluster)?);
+    let (started, before) = (Instant::now(), cpu_seconds(cluster)?);
     let requests = load.run(sampled).await?;
     let seconds = started.elapsed().as_secs_f64();
     tokio::time::sleep(COOLDOWN).await;
-    Ok(Turn { requests: requests as f64, seconds, processor: processor(cluster)? - before })
+    Ok(Turn { requests: requests as f64, seconds, cpu_seconds: cpu_seconds(cluster)? - before })
 }
 
 /// The CPU seconds that the instance's processes have used.
-fn processor(cluster: &Cluster) -> anyhow::Result<f64> {
+fn cpu_seconds(cluster: &Cluster) -> anyhow::Result<f64> {
     let pids: Vec<i32> = cluster.processes()?.iter().map(|name| cluster.pid(name)).collect::<anyhow::Result<_>>()?;
-    crate::processor::used(&pids)
+    crate::cpu::process_seconds(&pids)
 }
 
-fn print(turns: &[Vec<Turn>]) {
+fn print_table(turns: &[Vec<Turn>]) {
     let rounds = turns[0].len();
-    println!(
-        "| traces recorded | requests a second | of none's, median of {rounds} | processor time a request | of none's |"
-    );
+    println!("| traces sampled | requests/s | relative, median of {rounds} | CPU per request | relative |");
     println!("|---|---|---|---|---|");
-    let sum = |turns: &[Turn], of: fn(&Turn) -> f64| turns.iter().map(of).sum::<f64>();
-    let cost = |turns: &[Turn]| sum(turns, |t| t.processor) / sum(turns, |t| t.requests);
-    for (sampled, own) in SAMPLED.iter().zip(turns) {
-        let pairs = own.iter().zip(&turns[0]);
-        let mut ratios: Vec<f64> =
-            pairs.map(|(own, none)| (own.requests / own.seconds) / (none.requests / none.seconds)).collect();
+    let sum = |turns: &[Turn], field: fn(&Turn) -> f64| turns.iter().map(field).sum::<f64>();
+    let cost = |turns: &[Turn]| sum(turns, |t| t.cpu_seconds) / sum(turns, |t| t.requests);
+    for (sampled, results) in SAMPLING_RATES.iter().zip(turns) {
+        let pairs = results.iter().zip(&turns[0]);
+        let mut ratios: Vec<f64> = pairs
+            .map(|(sample, baseline)| (sample.requests / sample.seconds) / (baseline.requests / baseline.seconds))
+            .collect();
         ratios.sort_by(f64::total_cmp);
         println!(
             "| {} % | {:.0} | {:.3} | {:.0} µs | {:.3} |",
             *sampled as f64 / 10.0,
-            sum(own, |t| t.requests) / sum(own, |t| t.seconds),
+            sum(results, |t| t.requests) / sum(results, |t| t.seconds),
             ratios[ratios.len() / 2],
-            cost(own) * 1e6,
-            cost(own) / cost(&turns[0]),
+            cost(results) * 1e6,
+            cost(results) / cost(&turns[0]),
         );
     }
 }

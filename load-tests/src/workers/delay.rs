@@ -18,38 +18,38 @@ use tokio::{
 const MAX_IN_FLIGHT: usize = 4096;
 
 /// A relay that stops when dropped.
-pub(super) struct Delay {
+pub(super) struct DelayRelay {
     /// The port that it listens on.
     pub(super) port: u16,
     open: watch::Sender<bool>,
-    _running: oneshot::Sender<()>,
+    _stop: oneshot::Sender<()>,
 }
 
-impl Delay {
+impl DelayRelay {
     /// Relays to the loopback `port`, adding `round_trip` to each request and its response.
     pub(super) fn start(port: u16, round_trip: Duration) -> anyhow::Result<Self> {
         let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
-        let own = listener.local_addr()?.port();
-        let (open, opened) = watch::channel(true);
-        let (running, stopped) = oneshot::channel();
+        let listen_port = listener.local_addr()?.port();
+        let (open, open_rx) = watch::channel(true);
+        let (stop, stopped) = oneshot::channel();
         let to = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         std::thread::Builder::new().name("delay".to_owned()).spawn(move || {
             raise_priority();
             runtime.block_on(async {
                 tokio::select! {
-                    served = serve(listener, to, round_trip / 2, opened) => {
-                        served.unwrap_or_else(|error| eprintln!("the relay ended: {error}"));
+                    result = serve(listener, to, round_trip / 2, open_rx) => {
+                        result.unwrap_or_else(|error| eprintln!("the relay failed: {error}"));
                     }
                     _ = stopped => {}
                 }
             });
         })?;
-        Ok(Self { port: own, open, _running: running })
+        Ok(Self { port: listen_port, open, _stop: stop })
     }
 
-    /// Holds everything back until [`Self::release`].
+    /// Blocks all traffic until [`Self::release`].
     pub(super) fn hold(&self) {
         self.open.send_replace(false);
     }
@@ -63,8 +63,8 @@ impl Delay {
 /// Raises this thread's priority if permitted, since network latency does not grow with CPU load.
 fn raise_priority() {
     let thread = nix::unistd::gettid().to_string();
-    let changed = Command::new("renice").args(["-n", "-20", "-p", &thread]).stdout(Stdio::null()).status();
-    if !changed.is_ok_and(|status| status.success()) {
+    let result = Command::new("renice").args(["-n", "-20", "-p", &thread]).stdout(Stdio::null()).status();
+    if !result.is_ok_and(|status| status.success()) {
         eprintln!("failed to raise the relay's priority: under CPU load the delay will exceed --delay");
     }
 }
@@ -87,18 +87,18 @@ async fn relay(client: TcpStream, to: SocketAddr, delay: Duration, open: watch::
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let (from_client, to_client) = client.into_split();
     let (from_server, to_server) = server.into_split();
-    let sent = hold_back(from_client, to_server, delay, open.clone());
-    tokio::join!(sent, hold_back(from_server, to_client, delay, open));
+    let upstream = forward_delayed(from_client, to_server, delay, open.clone());
+    tokio::join!(upstream, forward_delayed(from_server, to_client, delay, open));
 }
 
 /// Forwards each chunk `delay` after it arrived, until the sender closes.
-async fn hold_back(
+async fn forward_delayed(
     mut from: impl AsyncRead + Unpin + Send + 'static,
     mut to: impl AsyncWrite + Unpin,
     delay: Duration,
     mut open: watch::Receiver<bool>,
 ) {
-    let (sender, mut pieces) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_IN_FLIGHT);
+    let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_IN_FLIGHT);
     let reader = tokio::spawn(async move {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from.read(&mut buffer).await {
@@ -107,12 +107,12 @@ async fn hold_back(
             }
         }
     });
-    while let Some((due, piece)) = pieces.recv().await {
+    while let Some((due, chunk)) = chunks.recv().await {
         tokio::time::sleep_until(due).await;
         if open.wait_for(|open| *open).await.is_err() {
             break;
         }
-        if to.write_all(&piece).await.is_err() {
+        if to.write_all(&chunk).await.is_err() {
             break;
         }
     }
@@ -127,7 +127,7 @@ mod tests {
     #[tokio::test]
     async fn the_delay_adds_a_round_trip_and_loses_nothing() -> anyhow::Result<()> {
         let echo = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
-        let delay = Delay::start(echo.local_addr()?.port(), Duration::from_millis(20))?;
+        let delay = DelayRelay::start(echo.local_addr()?.port(), Duration::from_millis(20))?;
         tokio::spawn(async move {
             if let Ok((mut stream, _)) = echo.accept().await {
                 let (mut read, mut write) = stream.split();
@@ -144,8 +144,8 @@ mod tests {
         assert!(response == request);
         delay.hold();
         write.write_all(b"x").await?;
-        let held = tokio::time::timeout(Duration::from_millis(100), read.read_exact(&mut response[..1])).await;
-        assert!(held.is_err());
+        let blocked = tokio::time::timeout(Duration::from_millis(100), read.read_exact(&mut response[..1])).await;
+        assert!(blocked.is_err());
         delay.release();
         read.read_exact(&mut response[..1]).await?;
         assert_eq!(response[0], b'x');

@@ -10,19 +10,20 @@ use kube::{Api, Client, api::ListParams};
 use trireme_machinery::shard::Range;
 use trireme_testkit::poll;
 
-use super::{Delay, Options, TIMEOUT, WorkerPool, create_unseen, pool, stage};
+use super::{DelayRelay, Options, TIMEOUT, WorkerPool, create_while_held, pool, start_cluster};
 
 /// The number of Deployments, half of which are each worker's backlog.
 const DEPLOYMENTS: usize = 500;
 /// The interval at which progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Shuts down one of two busy workers. Returns the time from its exit until a ReplicaSet is created in one of its shards.
+/// Shuts down one of two busy workers. Returns the time from its exit until a ReplicaSet is created in one of its
+/// shards.
 pub(super) async fn measure(options: &Options) -> anyhow::Result<Duration> {
-    let (cluster, client, pattern) = stage(DEPLOYMENTS).await?;
-    let delay = Delay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
-    let mut pool = WorkerPool::start(&pattern, &client, delay.port, 2).await?;
-    create_unseen(&client, &delay, DEPLOYMENTS, DEPLOYMENTS).await?;
+    let (cluster, client, template) = start_cluster(DEPLOYMENTS).await?;
+    let delay = DelayRelay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
+    let mut pool = WorkerPool::start(&template, &client, delay.port, 2).await?;
+    create_while_held(&client, &delay, DEPLOYMENTS, DEPLOYMENTS).await?;
     let before = pool::holders(&client).await?;
     delay.release();
     poll::found("the first ReplicaSets", TIMEOUT, || async {
@@ -34,11 +35,11 @@ pub(super) async fn measure(options: &Options) -> anyhow::Result<Duration> {
     let started = Instant::now();
     let done = reconciled(&client).await?;
     let continued = || async {
-        let (now, after) = (reconciled(&client).await.ok()?, pool::holders(&client).await.ok()?);
+        let (current, after) = (reconciled(&client).await.ok()?, pool::holders(&client).await.ok()?);
         let shards = u32::try_from(before.len()).ok()?;
         let moved = before.iter().filter(|(shard, holder)| after.get(*shard) != Some(*holder));
         let moved: Vec<Range> = moved.filter_map(|(shard, _)| Range::of(*shard, shards)).collect();
-        now.difference(&done).any(|namespace| moved.iter().any(|range| range.holds(namespace))).then_some(())
+        current.difference(&done).any(|namespace| moved.iter().any(|range| range.contains_key(namespace))).then_some(())
     };
     poll::found("a ReplicaSet in a moved shard", TIMEOUT, continued).await?;
     Ok(started.elapsed())

@@ -28,11 +28,11 @@ use serde_json::{Value, json};
 use trireme_testkit::{Cluster, poll};
 
 use crate::memory::Memory;
-use delay::Delay;
-use pool::{Pattern, WorkerPool};
+use delay::DelayRelay;
+use pool::{WorkerPool, WorkerTemplate};
 
-/// Few traces are sampled, as in a busy cluster. `figures tracing` measures the overhead of tracing.
-const SAMPLING: &str = "--set apiserver.trace-sampling=0.01 --set controllers.trace-sampling=0.01";
+/// Few traces are sampled, as in a busy cluster. `cargo xtask bench tracing` measures the overhead of tracing.
+const SAMPLING_FLAGS: &str = "--set apiserver.trace-sampling=0.01 --set controllers.trace-sampling=0.01";
 /// The load generator's number of concurrent requests.
 const WRITERS: usize = 32;
 /// The timeout of one step.
@@ -42,7 +42,7 @@ const MAX_HOLD: Duration = Duration::from_secs(5);
 /// The interval at which progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The idle time before memory is measured.
-const IDLE: Duration = Duration::from_secs(15);
+const IDLE_TIME: Duration = Duration::from_secs(15);
 
 /// Options of the worker benchmark.
 #[derive(Debug, clap::Args)]
@@ -70,7 +70,7 @@ enum Measurement {
     Namespaces,
     /// Throughput with all Deployments in one namespace, including the time to split its shard.
     OneNamespace,
-    /// The time until a busy worker starts on the shards of one that has shut down.
+    /// The time until a busy worker starts reconciling the shards of a worker that has shut down.
     Handover,
     /// The memory of one worker, and of four.
     Memory,
@@ -82,9 +82,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         if !options.only.contains(&measurement) {
             continue;
         }
-        println!(
-            "\n| workers, {namespaces} namespaces | Deployments a second | against the first row |\n|---|---|---|"
-        );
+        println!("\n| workers, {namespaces} namespaces | Deployments/s | speedup |\n|---|---|---|");
         let mut first = None;
         for &workers in &options.workers {
             let rate = throughput(options, workers, namespaces).await?;
@@ -95,25 +93,25 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<()> {
         println!("\nA handover to a busy worker takes {:.1} s.", handover::measure(options).await?.as_secs_f64());
     }
     if options.only.contains(&Measurement::Memory) && options.pods > 0 {
-        println!("\n| workers | MiB above idle with {} Pods, of each worker |\n|---|---|", options.pods);
+        println!("\n| workers | MiB per worker above idle, with {} Pods |\n|---|---|", options.pods);
         for workers in [1, 4] {
-            let held = memory(options, workers).await?;
-            let held: Vec<_> = held.into_iter().map(|mebibytes| format!("{mebibytes:.1}")).collect();
-            println!("| {workers} | {} |", held.join(", "));
+            let usage = memory(options, workers).await?;
+            let usage: Vec<_> = usage.into_iter().map(|mebibytes| format!("{mebibytes:.1}")).collect();
+            println!("| {workers} | {} |", usage.join(", "));
         }
     }
     Ok(())
 }
 
 /// Starts an instance without nodes and with this many namespaces, and stops its own worker.
-async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> {
-    let options = format!("--nodes 0 --only store,nats,apiserver,controllers {SAMPLING}");
+async fn start_cluster(namespaces: usize) -> anyhow::Result<(Cluster, Client, WorkerTemplate)> {
+    let options = format!("--nodes 0 --only store,nats,apiserver,controllers {SAMPLING_FLAGS}");
     let cluster = Cluster::up(trireme_testkit::Options::new(&options))?;
     let client = crate::client(&cluster).await?;
     let kind = ApiResource::erase::<Namespace>(&());
     create(&client, &kind, (0..namespaces).map(|n| DynamicObject::new(&namespace(n), &kind))).await?;
     // Pods are rejected until their namespace has its default ServiceAccount.
-    poll::found("an account in every namespace", TIMEOUT, || async {
+    poll::found("a ServiceAccount in every namespace", TIMEOUT, || async {
         tokio::time::sleep(POLL_INTERVAL).await;
         let accounts = Api::<ServiceAccount>::all(client.clone()).list_metadata(&ListParams::default()).await.ok()?;
         let created =
@@ -121,56 +119,65 @@ async fn stage(namespaces: usize) -> anyhow::Result<(Cluster, Client, Pattern)> 
         (created >= count::<Namespace>(&client).await.ok()?).then_some(())
     })
     .await?;
-    let pattern = Pattern::take_over(&cluster)?;
-    Ok((cluster, client, pattern))
+    let template = WorkerTemplate::take_over(&cluster)?;
+    Ok((cluster, client, template))
 }
 
 /// Deployments per second, from when the workers receive them until the last Pod exists.
 async fn throughput(options: &Options, workers: usize, namespaces: usize) -> anyhow::Result<f64> {
-    let (cluster, client, pattern) = stage(namespaces).await?;
-    let delay = Delay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
-    let pool = WorkerPool::start(&pattern, &client, delay.port, workers).await?;
-    create_unseen(&client, &delay, options.deployments, namespaces).await?;
+    let (cluster, client, template) = start_cluster(namespaces).await?;
+    let delay = DelayRelay::start(cluster.port("resources")?, Duration::from_millis(options.delay))?;
+    let pool = WorkerPool::start(&template, &client, delay.port, workers).await?;
+    create_while_held(&client, &delay, options.deployments, namespaces).await?;
     let before = pool::holders(&client).await?;
     let started = Instant::now();
     delay.release();
-    exist::<Pod>(&client, options.deployments).await?;
+    wait_for_count::<Pod>(&client, options.deployments).await?;
     let rate = options.deployments as f64 / started.elapsed().as_secs_f64();
     let moved =
         pool::holders(&client).await?.iter().filter(|(shard, holder)| before.get(*shard) != Some(*holder)).count();
     if moved > 0 {
-        eprintln!("{workers} workers: {moved} of {} shards moved in between", before.len());
+        eprintln!("{workers} workers: {moved} of {} shards moved during the measurement", before.len());
     }
     drop(pool);
     Ok(rate)
 }
 
 /// Creates Deployments while the workers' traffic is held, so that they receive all at once when it is released.
-async fn create_unseen(client: &Client, delay: &Delay, deployments: usize, namespaces: usize) -> anyhow::Result<()> {
+async fn create_while_held(
+    client: &Client,
+    delay: &DelayRelay,
+    deployments: usize,
+    namespaces: usize,
+) -> anyhow::Result<()> {
     let kind = ApiResource::erase::<Deployment>(&());
     delay.hold();
-    let held = Instant::now();
+    let held_since = Instant::now();
     create(client, &kind, (0..deployments).map(|n| deployment(n, &namespace(n % namespaces), &kind))).await?;
-    ensure!(held.elapsed() < MAX_HOLD, "the load took {:?}: the workers have lost their connections", held.elapsed());
+    ensure!(
+        held_since.elapsed() < MAX_HOLD,
+        "the load took {:?}: the workers have lost their connections",
+        held_since.elapsed()
+    );
     Ok(())
 }
 
 /// The MiB that each worker uses beyond its usage without Pods, largest first.
 async fn memory(options: &Options, workers: usize) -> anyhow::Result<Vec<f64>> {
-    let (cluster, client, pattern) = stage(options.deployments).await?;
-    let pool = WorkerPool::start(&pattern, &client, cluster.port("resources")?, workers).await?;
-    let before = settled(&pool).await?;
+    let (cluster, client, template) = start_cluster(options.deployments).await?;
+    let pool = WorkerPool::start(&template, &client, cluster.port("resources")?, workers).await?;
+    let before = idle_memory(&pool).await?;
     let kind = ApiResource::erase::<Pod>(&());
     let pods = (0..options.pods).map(|n| pod(n, &namespace(n % options.deployments), &kind));
     create(&client, &kind, pods).await?;
-    let after = settled(&pool).await?;
-    let mut held: Vec<f64> = before.iter().zip(&after).map(|(before, after)| after - before).collect();
-    held.sort_by(|a, b| b.total_cmp(a));
-    Ok(held)
+    let after = idle_memory(&pool).await?;
+    let mut usage: Vec<f64> = before.iter().zip(&after).map(|(before, after)| after - before).collect();
+    usage.sort_by(|a, b| b.total_cmp(a));
+    Ok(usage)
 }
 
-async fn settled(pool: &WorkerPool) -> anyhow::Result<Vec<f64>> {
-    tokio::time::sleep(IDLE).await;
+async fn idle_memory(pool: &WorkerPool) -> anyhow::Result<Vec<f64>> {
+    tokio::time::sleep(IDLE_TIME).await;
     pool.pids()?.into_iter().map(|pid| Ok(Memory::of(pid)?.resident)).collect()
 }
 
@@ -183,16 +190,16 @@ fn deployment(n: usize, namespace: &str, kind: &ApiResource) -> DynamicObject {
     let spec = json!({
         "replicas": 1,
         "selector": {"matchLabels": labels},
-        "template": {"metadata": {"labels": labels}, "spec": containers()},
+        "template": {"metadata": {"labels": labels}, "spec": pod_spec()},
     });
     DynamicObject::new(&format!("load-{n}"), kind).within(namespace).data(json!({"spec": spec}))
 }
 
 fn pod(n: usize, namespace: &str, kind: &ApiResource) -> DynamicObject {
-    DynamicObject::new(&format!("load-{n}"), kind).within(namespace).data(json!({"spec": containers()}))
+    DynamicObject::new(&format!("load-{n}"), kind).within(namespace).data(json!({"spec": pod_spec()}))
 }
 
-fn containers() -> Value {
+fn pod_spec() -> Value {
     json!({"containers": [{"name": "pause", "image": "trireme.local/pause:1"}]})
 }
 
@@ -218,16 +225,16 @@ async fn create(
 }
 
 /// Waits until this many objects of a kind exist.
-async fn exist<K>(client: &Client, wanted: usize) -> anyhow::Result<()>
+async fn wait_for_count<K>(client: &Client, expected: usize) -> anyhow::Result<()>
 where
     K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
 {
     let check = || async {
         // Polling must not dominate the CPU usage.
         tokio::time::sleep(POLL_INTERVAL).await;
-        (count::<K>(client).await.ok()? >= wanted).then_some(())
+        (count::<K>(client).await.ok()? >= expected).then_some(())
     };
-    poll::found(&format!("{wanted} {}", K::plural(&())), TIMEOUT, check).await
+    poll::found(&format!("{expected} {}", K::plural(&())), TIMEOUT, check).await
 }
 
 /// How many objects of a kind there are in all namespaces.
@@ -236,6 +243,6 @@ where
     K: Resource<DynamicType = ()> + DeserializeOwned + Clone + Debug,
 {
     let page = Api::<K>::all(client.clone()).list_metadata(&ListParams::default().limit(1)).await?;
-    let left = page.metadata.remaining_item_count.map_or(Ok(0), usize::try_from)?;
-    Ok(page.items.len() + left)
+    let remaining = page.metadata.remaining_item_count.map_or(Ok(0), usize::try_from)?;
+    Ok(page.items.len() + remaining)
 }

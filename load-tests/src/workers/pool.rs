@@ -1,4 +1,4 @@
-//! Controller workers that are started like that of `trireme up`, except for the API server's address.
+//! Controller workers that are started like the one of `trireme up`, except for the API server's address.
 
 use std::{
     collections::BTreeMap,
@@ -19,38 +19,38 @@ use trireme_testkit::{Cluster, poll};
 const SHARD_LEASES: &str = "trireme.dev/claims=trireme-controllers,trireme.dev/lease=claim";
 /// The timeout for the workers to balance the shards.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// The shard lease duration. It exceeds the time for which [`super::delay::Delay::hold`] blocks the workers' traffic,
-/// so that they do not consider their leases lost.
+/// The shard lease duration. It exceeds the time for which [`super::delay::DelayRelay::hold`] blocks the workers'
+/// traffic, so that they do not consider their leases lost.
 const LEASE_DURATION: Duration = Duration::from_secs(24);
-/// How long no shard may have moved. A slight imbalance is tolerated for two lease durations, and then a shard still
+/// How long the assignment must stay unchanged. A slight imbalance is tolerated for two lease durations before a shard
 /// moves.
-const STEADY: Duration = Duration::from_secs(2 * LEASE_DURATION.as_secs() + 6);
+const STABLE_PERIOD: Duration = Duration::from_secs(2 * LEASE_DURATION.as_secs() + 6);
 
 /// The command line of an instance's own worker.
-pub(super) struct Pattern(Vec<String>);
+pub(super) struct WorkerTemplate(Vec<String>);
 
-impl Pattern {
+impl WorkerTemplate {
     /// Stops the instance's own worker gracefully, and saves its command line.
     pub(super) fn take_over(cluster: &Cluster) -> anyhow::Result<Self> {
         let pid = cluster.pid("controllers")?;
-        let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
-        let words = line.split_terminator('\0').map(str::to_owned).collect();
+        let cmdline = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
+        let args = cmdline.split_terminator('\0').map(str::to_owned).collect();
         cluster.signal("controllers", Signal::SIGTERM)?;
-        poll::until("the instance's own worker ends", TIMEOUT, || {
+        poll::until("the instance's own worker exits", TIMEOUT, || {
             match std::fs::read_to_string(format!("/proc/{pid}/cmdline")) {
-                Ok(line) if !line.is_empty() => bail!("it runs"),
+                Ok(cmdline) if !cmdline.is_empty() => bail!("still running"),
                 _ => Ok(()),
             }
         })?;
-        Ok(Self(words))
+        Ok(Self(args))
     }
 
     /// Starts a worker that syncs one key at a time and connects to the API server's gRPC endpoint at `port`.
     fn start(&self, port: u16) -> anyhow::Result<Child> {
-        let (program, arguments) = self.0.split_first().context("no command line")?;
+        let (binary, arguments) = self.0.split_first().context("no command line")?;
         let replaced = ["--resources-endpoint", "--health-bind-address", "--otlp-endpoint"];
         let retained = arguments.iter().filter(|a| !replaced.iter().any(|r| a.starts_with(r)));
-        Command::new(program)
+        Command::new(binary)
             .args(retained)
             .arg(format!("--resources-endpoint=https://127.0.0.1:{port}"))
             .arg(format!("--health-bind-address=127.0.0.1:{}", trireme_testkit::ports::reserve()?))
@@ -60,7 +60,7 @@ impl Pattern {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .with_context(|| program.clone())
+            .with_context(|| binary.clone())
     }
 }
 
@@ -69,10 +69,15 @@ pub(super) struct WorkerPool(Vec<Child>);
 
 impl WorkerPool {
     /// Starts `count` workers and waits until they share the shards.
-    pub(super) async fn start(pattern: &Pattern, client: &Client, port: u16, count: usize) -> anyhow::Result<Self> {
-        let pool = Self((0..count).map(|_| pattern.start(port)).collect::<anyhow::Result<_>>()?);
+    pub(super) async fn start(
+        template: &WorkerTemplate,
+        client: &Client,
+        port: u16,
+        count: usize,
+    ) -> anyhow::Result<Self> {
+        let pool = Self((0..count).map(|_| template.start(port)).collect::<anyhow::Result<_>>()?);
         let last = std::cell::RefCell::new((Instant::now(), BTreeMap::new()));
-        let shared = || async {
+        let balanced = || async {
             tokio::time::sleep(super::POLL_INTERVAL).await;
             let holders = holders(client).await.ok()?;
             let mut last = last.borrow_mut();
@@ -80,9 +85,9 @@ impl WorkerPool {
                 *last = (Instant::now(), holders);
             }
             let (since, holders) = &*last;
-            (is_shared(holders.values().map(String::as_str), count) && since.elapsed() > STEADY).then_some(())
+            (is_balanced(holders.values().map(String::as_str), count) && since.elapsed() > STABLE_PERIOD).then_some(())
         };
-        poll::found("the workers share the shards", TIMEOUT, shared).await?;
+        poll::found("the workers share the shards", TIMEOUT, balanced).await?;
         Ok(pool)
     }
 
@@ -122,21 +127,21 @@ pub(super) async fn holders(client: &Client) -> anyhow::Result<BTreeMap<u32, Str
 }
 
 /// Whether this many workers hold shard leases, each at least three quarters of an even share.
-fn is_shared<'a>(holders: impl Iterator<Item = &'a str>, workers: usize) -> bool {
-    let mut held = BTreeMap::<&str, usize>::new();
-    holders.filter(|holder| !holder.is_empty()).for_each(|holder| *held.entry(holder).or_default() += 1);
-    let all: usize = held.values().sum();
-    held.len() == workers && held.values().all(|shards| shards * workers * 4 >= all * 3)
+fn is_balanced<'a>(holders: impl Iterator<Item = &'a str>, workers: usize) -> bool {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    holders.filter(|holder| !holder.is_empty()).for_each(|holder| *counts.entry(holder).or_default() += 1);
+    let total: usize = counts.values().sum();
+    counts.len() == workers && counts.values().all(|shards| shards * workers * 4 >= total * 3)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::is_shared;
+    use super::is_balanced;
 
     #[test]
-    fn shards_are_shared_when_every_worker_holds_some() {
+    fn shards_are_balanced_when_every_worker_has_its_share() {
         let holders = |a: usize, b: usize| std::iter::repeat_n("a", a).chain(std::iter::repeat_n("b", b));
-        assert!(is_shared(holders(32, 32), 2) && is_shared(holders(40, 25), 2));
-        assert!(!is_shared(holders(64, 1), 2) && !is_shared(holders(64, 0), 2) && !is_shared(holders(32, 32), 3));
+        assert!(is_balanced(holders(32, 32), 2) && is_balanced(holders(40, 25), 2));
+        assert!(!is_balanced(holders(64, 1), 2) && !is_balanced(holders(64, 0), 2) && !is_balanced(holders(32, 32), 3));
     }
 }

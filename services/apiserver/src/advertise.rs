@@ -18,23 +18,23 @@ pub(crate) fn address(config: &Config) -> Result<IpAddr, Error> {
     }
     let address = found.ok_or_else(|| {
         let reason = "found no routable address on this machine: set --advertise-address, \
-                   or stay out of the kubernetes Service's endpoints with --endpoint-reconciler-type=none";
+                   or disable publishing the kubernetes Service's endpoint with --endpoint-reconciler-type=none";
         Error::Flag(reason.to_owned())
     })?;
     match endpoint_error(address) {
         None => Ok(address),
         Some(reason) => Err(Error::Flag(format!(
             "--advertise-address: {address} can't be an endpoint of the kubernetes Service: {reason} \
-             (--endpoint-reconciler-type=none keeps out of its endpoints)"
+             (--endpoint-reconciler-type=none disables publishing the endpoint)"
         ))),
     }
 }
 
-/// The host and port at which clients outside the cluster reach this server, as published in documents. `own` is the
-/// server's address.
-pub(crate) fn external(config: &Config, own: IpAddr) -> String {
-    let given = config.listeners.external_hostname.as_deref().filter(|name| !name.is_empty());
-    let host = given.map_or_else(|| own.to_string(), str::to_owned);
+/// The host and port at which clients outside the cluster reach this server, as published in documents. `advertised` is
+/// the server's address.
+pub(crate) fn external_address(config: &Config, advertised: IpAddr) -> String {
+    let hostname = config.listeners.external_hostname.as_deref().filter(|name| !name.is_empty());
+    let host = hostname.map_or_else(|| advertised.to_string(), str::to_owned);
     // Like Go's `net.SplitHostPort`: an IPv6 address with a port is in brackets.
     let has_port = if host.starts_with('[') { host.contains("]:") } else { host.matches(':').count() == 1 };
     match host.contains(':') {
@@ -65,40 +65,40 @@ mod tests {
 
     use super::*;
 
-    fn with(flags: &[&str]) -> Result<IpAddr, String> {
+    fn address_for(flags: &[&str]) -> Result<IpAddr, String> {
         let flags = std::iter::once("trireme-apiserver").chain(flags.iter().copied());
         address(&Config::try_parse_from(flags).unwrap()).map_err(|error| error.to_string())
     }
 
     #[test]
     fn external_address_includes_a_port() {
-        let named = |flags: &[&str], own: &str| {
+        let external_for = |flags: &[&str], advertised: &str| {
             let flags = std::iter::once("trireme-apiserver").chain(flags.iter().copied());
-            external(&Config::try_parse_from(flags).unwrap(), own.parse().unwrap())
+            external_address(&Config::try_parse_from(flags).unwrap(), advertised.parse().unwrap())
         };
-        assert_eq!(named(&[], "192.0.2.7"), "192.0.2.7:6443");
-        assert_eq!(named(&["--secure-port=443"], "2001:db8::1"), "[2001:db8::1]:443");
-        assert_eq!(named(&["--external-hostname=api.example.com"], "192.0.2.7"), "api.example.com:6443");
-        assert_eq!(named(&["--external-hostname=api.example.com:443"], "192.0.2.7"), "api.example.com:443");
-        assert_eq!(named(&["--external-hostname=[2001:db8::1]:443"], "192.0.2.7"), "[2001:db8::1]:443");
+        assert_eq!(external_for(&[], "192.0.2.7"), "192.0.2.7:6443");
+        assert_eq!(external_for(&["--secure-port=443"], "2001:db8::1"), "[2001:db8::1]:443");
+        assert_eq!(external_for(&["--external-hostname=api.example.com"], "192.0.2.7"), "api.example.com:6443");
+        assert_eq!(external_for(&["--external-hostname=api.example.com:443"], "192.0.2.7"), "api.example.com:443");
+        assert_eq!(external_for(&["--external-hostname=[2001:db8::1]:443"], "192.0.2.7"), "[2001:db8::1]:443");
     }
 
     #[test]
     fn flag_overrides_the_listen_address() {
-        let fit = |text: &str| Ok(text.parse::<IpAddr>().unwrap());
-        assert_eq!(with(&["--advertise-address=192.0.2.7", "--bind-address=192.0.2.8"]), fit("192.0.2.7"));
-        assert_eq!(with(&["--bind-address=192.0.2.8"]), fit("192.0.2.8"));
-        assert_eq!(with(&["--advertise-address=0.0.0.0", "--bind-address=192.0.2.8"]), fit("192.0.2.8"));
+        let ok = |text: &str| Ok(text.parse::<IpAddr>().unwrap());
+        assert_eq!(address_for(&["--advertise-address=192.0.2.7", "--bind-address=192.0.2.8"]), ok("192.0.2.7"));
+        assert_eq!(address_for(&["--bind-address=192.0.2.8"]), ok("192.0.2.8"));
+        assert_eq!(address_for(&["--advertise-address=0.0.0.0", "--bind-address=192.0.2.8"]), ok("192.0.2.8"));
     }
 
     /// The addresses that upstream's endpoint validation rejects.
     #[test]
     fn rejects_invalid_endpoint_addresses() {
-        for wrong in ["127.0.0.1", "::1", "169.254.1.1", "fe80::1", "224.0.0.1", "ff02::1"] {
-            let rejected = with(&[&format!("--advertise-address={wrong}")]).unwrap_err();
-            assert!(rejected.contains("--advertise-address") && rejected.contains(wrong), "{rejected}");
+        for invalid in ["127.0.0.1", "::1", "169.254.1.1", "fe80::1", "224.0.0.1", "ff02::1"] {
+            let rejected = address_for(&[&format!("--advertise-address={invalid}")]).unwrap_err();
+            assert!(rejected.contains("--advertise-address") && rejected.contains(invalid), "{rejected}");
         }
-        let excluded = with(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
+        let excluded = address_for(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
         assert_eq!(excluded, Ok("127.0.0.1".parse().unwrap()));
     }
 }

@@ -14,45 +14,45 @@ use crate::contract::{Documents, LinkedWrites, Objects, Reader};
 use crate::conversion::Converter;
 use crate::flowcontrol::DebugEndpoints;
 use crate::pipeline::Engine;
-use crate::pipeline::engine::Parts;
+use crate::pipeline::engine::Components;
 use crate::pipeline::limit::Limits;
-use crate::rest::Connect;
+use crate::rest::Proxy;
 use crate::subresources::{self, Subresources};
 use crate::webhooks::Clients;
 use crate::{admission, advertise, auth, controllers, discovery, openapi, tokens};
 
-/// Sets the engine's parts and starts the bootstrap controllers, to which `shutdown_requested` signals shutdown. Returns the
-/// handler for streams to Pods.
+/// Sets the engine's parts and starts the bootstrap controllers, to which `shutdown_requested` signals shutdown.
+/// Returns the handler for streams to Pods.
 pub(crate) fn install_parts(
     engine: &Engine,
     config: &Arc<Config>,
     tasks: &Tasks,
     shutdown_requested: CancellationToken,
-) -> anyhow::Result<Option<Arc<dyn Connect>>> {
+) -> anyhow::Result<Option<Arc<dyn Proxy>>> {
     // Use all kinds, because the server needs some that it may not serve.
     let registry = &Arc::new(Registry::builtin().clone());
     let objects: Arc<dyn Objects> = Arc::new(engine.clone());
     let reader: Arc<dyn Reader> = Arc::new(engine.reader.clone());
     let advertise = advertise::address(config)?;
-    let server = controllers::identity::name(advertise, config.secure_port)?;
+    let server = controllers::identity::replica_name(advertise, config.secure_port)?;
     let clients = Clients::new(reader.clone());
     let auth_parts = auth::build(config, &reader, registry, &clients, tasks, &server)?;
     let converter = Converter::new(clients.clone());
-    let served = engine.cache.clone();
-    let kinds = Arc::new(move || served.kinds());
+    let cache = engine.cache.clone();
+    let kinds = Arc::new(move || cache.kinds());
     let chain = admission::Chain::new(&objects, &auth_parts.authorizer, registry, kinds, config, &clients, &converter)?;
-    let address = advertise::external(config, advertise);
+    let address = advertise::external_address(config, advertise);
     let aggregation = Aggregation::new(reader.clone(), registry, config)?;
     let mut documents: Vec<Arc<dyn Documents>> = vec![
-        Arc::new(discovery::Latest::new(engine.cache.clone(), aggregation.remotes(), &address)),
+        Arc::new(discovery::DiscoveryCache::new(engine.cache.clone(), aggregation.remotes(), &address)),
         Arc::new(tokens::OpenId::new(config, &address)),
         Arc::new(openapi::OpenApi::new(engine.reader.clone(), aggregation.remotes())?),
     ];
-    if let Limits::Fair(control) = &engine.limits {
+    if let Limits::PriorityAndFairness(control) = &engine.limits {
         documents.push(Arc::new(DebugEndpoints(control.clone())));
     }
     let handler = Subresources::new(
-        subresources::Parts {
+        subresources::Dependencies {
             objects: objects.clone(),
             registry: registry.clone(),
             cache: engine.cache.clone(),
@@ -63,13 +63,13 @@ pub(crate) fn install_parts(
         config,
     )?;
     let allocator = Arc::new(Allocator::new(objects.clone(), registry, config)?);
-    let of_services: Arc<dyn LinkedWrites> = allocator.clone();
-    engine.install_parts(Parts {
+    let service_writes: Arc<dyn LinkedWrites> = allocator.clone();
+    engine.install_components(Components {
         authenticator: auth_parts.authenticator,
         authorizer: auth_parts.authorizer,
         admission: chain,
         converter,
-        linked_writes: HashMap::from([((String::new(), "services".to_owned()), of_services)]),
+        linked_writes: HashMap::from([((String::new(), "services".to_owned()), service_writes)]),
         handler: Arc::new(handler.clone()),
         documents,
     });
@@ -85,7 +85,7 @@ pub(crate) fn install_parts(
     };
     let ready = engine.clone();
     controllers::start(&deps, &allocator, tasks, &engine.health, move |controller| {
-        if controller == controllers::roles::CHECK {
+        if controller == controllers::roles::CHECK_NAME {
             ready.mark_roles_ready();
         }
     })?;

@@ -23,29 +23,29 @@ const LOG_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Adds the server's own health checks.
 pub(crate) fn install(health: &Health, tasks: &Tasks, client: &Client, engine: &Engine, config: &Config) {
-    log(health, tasks);
-    store(health, "etcd", Scope::Live, client, config.etcd_healthcheck_timeout);
-    store(health, "etcd-readiness", Scope::Ready, client, config.etcd_readycheck_timeout);
-    plugins(health, engine);
-    cache_synced(health, "informer-sync", Scope::Ready, &engine.cache);
-    let equipped = engine.clone();
+    add_log_check(health, tasks);
+    add_store_check(health, "etcd", Scope::Live, client, config.etcd_healthcheck_timeout);
+    add_store_check(health, "etcd-readiness", Scope::Ready, client, config.etcd_readycheck_timeout);
+    add_kms_check(health, engine);
+    add_cache_sync_check(health, "informer-sync", Scope::Ready, &engine.cache);
+    let checked_engine = engine.clone();
     health.add("poststarthook/start-apiserver-admission-initializer", Scope::Live, move || {
-        let equipped = equipped.parts().map(|_| ()).map_err(|status| status.message);
-        async move { equipped }
+        let result = checked_engine.components().map(|_| ()).map_err(|status| status.message);
+        async move { result }
     });
-    cache_synced(health, "poststarthook/generic-apiserver-start-informers", Scope::Live, &engine.cache);
-    limits(health, engine);
+    add_cache_sync_check(health, "poststarthook/generic-apiserver-start-informers", Scope::Live, &engine.cache);
+    add_flow_control_checks(health, engine);
 }
 
 /// Checks that the KMS plugins, if any, respond. Restarting this server would not fix them.
-fn plugins(health: &Health, engine: &Engine) {
+fn add_kms_check(health: &Health, engine: &Engine) {
     if engine.encryption.plugins().is_empty() {
         return;
     }
     let plugins = engine.encryption.plugins().to_vec();
     health.add("kms-providers", Scope::Ready, move || {
         let errors = plugins.iter().enumerate().filter_map(|(index, kms)| {
-            let reason = kms.health_error().err()?;
+            let reason = kms.health().err()?;
             Some(format!("kms-provider-{index}: {reason}"))
         });
         let errors: Vec<String> = errors.collect();
@@ -54,24 +54,24 @@ fn plugins(health: &Health, engine: &Engine) {
 }
 
 /// Checks that flow control can classify requests, if it is enabled.
-fn limits(health: &Health, engine: &Engine) {
+fn add_flow_control_checks(health: &Health, engine: &Engine) {
     let pass = || async { Ok(()) };
-    let Limits::Fair(control) = &engine.limits else {
+    let Limits::PriorityAndFairness(control) = &engine.limits else {
         return health.add("poststarthook/max-in-flight-filter", Scope::Live, pass);
     };
     let control = control.clone();
     health.add("poststarthook/priority-and-fairness-config-consumer", Scope::Live, move || {
-        let known = if control.is_configured() { Ok(()) } else { Err("not yet".to_owned()) };
-        async move { known }
+        let result = if control.is_configured() { Ok(()) } else { Err("not yet".to_owned()) };
+        async move { result }
     });
     health.add("poststarthook/priority-and-fairness-filter", Scope::Live, pass);
 }
 
 /// Checks that the log's consumer keeps up, since a blocked write stalls the thread that logs.
-fn log(health: &Health, tasks: &Tasks) {
+fn add_log_check(health: &Health, tasks: &Tasks) {
     let started = Instant::now();
-    let written = Arc::new(AtomicU64::new(0));
-    let last = written.clone();
+    let last_flush = Arc::new(AtomicU64::new(0));
+    let last = last_flush.clone();
     tasks.supervise("log check", move || {
         let last = last.clone();
         async move {
@@ -86,25 +86,25 @@ fn log(health: &Health, tasks: &Tasks) {
         }
     });
     health.add("log", Scope::Live, move || {
-        let age = started.elapsed().saturating_sub(Duration::from_secs(written.load(Ordering::Relaxed)));
+        let age = started.elapsed().saturating_sub(Duration::from_secs(last_flush.load(Ordering::Relaxed)));
         async move { if age < LOG_TIMEOUT { Ok(()) } else { Err("logging blocked".to_owned()) } }
     });
 }
 
 /// Checks that the store responds in time.
-fn store(health: &Health, name: &str, scope: Scope, client: &Client, timeout: Duration) {
+fn add_store_check(health: &Health, name: &str, scope: Scope, client: &Client, timeout: Duration) {
     let client = client.clone();
     health.add(name, scope, move || {
         let client = client.clone();
         async move {
-            let requested = client.get(compactor::KEY, Instant::now() + timeout).await;
-            requested.map(|_| ()).map_err(|error| error.to_string())
+            let result = client.get(compactor::KEY, Instant::now() + timeout).await;
+            result.map(|_| ()).map_err(|error| error.to_string())
         }
     });
 }
 
 /// Checks that the watch cache has completed its initial sync.
-pub(crate) fn cache_synced(health: &Health, name: &str, scope: Scope, cache: &Cache) {
+pub(crate) fn add_cache_sync_check(health: &Health, name: &str, scope: Scope, cache: &Cache) {
     let cache = cache.clone();
     health.add(name, scope, move || {
         let synced = cache.head().synced;

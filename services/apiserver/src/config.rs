@@ -17,7 +17,7 @@ use trireme_bus::BusArgs;
 use trireme_service::CommonArgs;
 use trireme_service::args::parse_duration;
 
-pub(crate) use audit::{AuditArgs, BackendOptions, Mode, Rotation};
+pub(crate) use audit::{AuditArgs, AuditMode, BackendOptions, Rotation};
 pub(crate) use authorization::AuthorizationArgs;
 pub(crate) use listeners::ListenerArgs;
 pub(crate) use tokens::TokenArgs;
@@ -111,7 +111,7 @@ pub struct Config {
     /// Private key for signing service account tokens.
     #[arg(long)]
     pub(crate) service_account_signing_key_file: Option<PathBuf>,
-    /// Accepted issuers of service account tokens. New tokens name the first.
+    /// Accepted issuers of service account tokens. The first is the issuer of new tokens.
     #[arg(long, value_delimiter = ',', default_value = "https://kubernetes.default.svc.cluster.local")]
     pub(crate) service_account_issuer: Vec<String>,
     /// The JWKS URI to publish. Defaults to the issuer's own.
@@ -217,7 +217,7 @@ pub struct Config {
     /// Default timeout of a request.
     #[arg(long, default_value = "1m", value_parser = parse_duration)]
     pub(crate) request_timeout: Duration,
-    /// Minimum timeout of a watch. Each watch gets a random one of up to twice this.
+    /// Minimum timeout of a watch, in seconds. Each watch gets a random timeout of up to twice this.
     #[arg(long, default_value_t = 1800)]
     pub(crate) min_request_timeout: u64,
     /// Queue requests by API Priority and Fairness. If false, requests above the limits are rejected.
@@ -267,12 +267,12 @@ impl Config {
     }
 
     /// Rejects incompatible flags.
-    pub(crate) fn check(&self) -> Result<(), Error> {
-        if self.enable_priority_and_fairness && self.inflight() == 0 {
-            let both = "--max-requests-inflight and --max-mutating-requests-inflight";
-            return Err(Error::Flag(format!("{both} must add up to a positive number")));
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        if self.enable_priority_and_fairness && self.total_inflight_limit() == 0 {
+            let flags = "--max-requests-inflight and --max-mutating-requests-inflight";
+            return Err(Error::Flag(format!("{flags} must add up to a positive number")));
         }
-        self.enabled.check(self.enable_priority_and_fairness).map_err(Error::Flag)?;
+        self.enabled.validate(self.enable_priority_and_fairness).map_err(Error::Flag)?;
         let max_expiration = self.service_account_max_token_expiration;
         if !max_expiration.is_zero() && !(Duration::from_secs(3600)..=MAX_TOKEN_LIFETIME).contains(&max_expiration) {
             let reason = "the service-account-max-token-expiration must be between 1 hour and 2^32 seconds";
@@ -289,7 +289,7 @@ impl Config {
     /// The process's common flags, with the shutdown timeout extended by the time that the server keeps serving after a
     /// signal.
     #[must_use]
-    pub fn process(&self) -> CommonArgs {
+    pub fn process_args(&self) -> CommonArgs {
         let shutdown_timeout = self.common.shutdown_timeout.saturating_add(self.shutdown_period());
         CommonArgs { shutdown_timeout, ..self.common.clone() }
     }
@@ -301,7 +301,7 @@ impl Config {
     }
 
     /// The total number of concurrent requests, reads and writes together.
-    pub(crate) fn inflight(&self) -> usize {
+    pub(crate) fn total_inflight_limit(&self) -> usize {
         self.max_requests_inflight.saturating_add(self.max_mutating_requests_inflight)
     }
 
@@ -311,17 +311,27 @@ impl Config {
     }
 }
 
+// === Deprecated aliases ===
+
+impl Config {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `process_args`")]
+    pub fn process(&self) -> CommonArgs {
+        self.process_args()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn fairness_needs_a_positive_inflight_limit() {
-        let none = ["trireme-apiserver", "--max-requests-inflight=0", "--max-mutating-requests-inflight=0"];
-        let reason = Config::try_parse_from(none).unwrap().check().unwrap_err().to_string();
+        let zero_limits = ["trireme-apiserver", "--max-requests-inflight=0", "--max-mutating-requests-inflight=0"];
+        let reason = Config::try_parse_from(zero_limits).unwrap().validate().unwrap_err().to_string();
         assert!(reason.contains("must add up to a positive number"), "{reason}");
-        let plain = none.into_iter().chain(["--enable-priority-and-fairness=false"]);
-        Config::try_parse_from(plain).unwrap().check().unwrap();
+        let without_fairness = zero_limits.into_iter().chain(["--enable-priority-and-fairness=false"]);
+        Config::try_parse_from(without_fairness).unwrap().validate().unwrap();
     }
 
     #[test]
@@ -376,7 +386,7 @@ mod tests {
     #[test]
     fn accepts_kubeadm_flags() {
         let config = Config::try_parse_from(KUBEADM).unwrap();
-        config.check().unwrap();
+        config.validate().unwrap();
         assert!(config.enable_bootstrap_token_auth && config.allow_privileged);
         assert_eq!(config.enable_admission_plugins, ["NodeRestriction"]);
         assert_eq!(config.kubelet_preferred_address_types, ["InternalIP", "ExternalIP", "Hostname"]);
@@ -384,10 +394,10 @@ mod tests {
     }
 
     #[test]
-    fn authorizers_are_named_by_a_file_or_by_flags() {
+    fn authorization_config_conflicts_with_legacy_flags() {
         let file = ["trireme-apiserver", "--authorization-config=a.yaml"];
         let config = Config::try_parse_from(file).unwrap();
-        assert!(config.authorization.authorization_config.is_some(), "defaults are no flags");
+        assert!(config.authorization.authorization_config.is_some(), "default values do not conflict");
         for flag in ["--authorization-mode=RBAC", "--authorization-webhook-version=v1"] {
             assert!(Config::try_parse_from([file[0], file[1], flag]).is_err(), "{flag}");
         }

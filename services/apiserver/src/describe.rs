@@ -6,17 +6,17 @@ const DESCRIPTIONS: &str = include_str!(concat!(env!("OUT_DIR"), "/descriptions.
 /// The description of a type (by its published name), or of one of its fields.
 #[must_use]
 pub(crate) fn describe(type_name: &str, field: Option<&str>) -> Option<String> {
-    let wanted = format!("{type_name} {} ", field.unwrap_or_default());
+    let prefix = format!("{type_name} {} ", field.unwrap_or_default());
     let (mut low, mut high) = (0, DESCRIPTIONS.len());
     while low < high {
         let middle = low + (high - low) / 2;
-        let start = DESCRIPTIONS[..floor(middle)].rfind('\n').map_or(0, |at| at + 1);
+        let start = DESCRIPTIONS[..floor_char_boundary(middle)].rfind('\n').map_or(0, |at| at + 1);
         let end = DESCRIPTIONS[start..].find('\n').map_or(DESCRIPTIONS.len(), |at| start + at);
         let line = &DESCRIPTIONS[start..end];
-        if let Some(literal) = line.strip_prefix(&wanted) {
+        if let Some(literal) = line.strip_prefix(&prefix) {
             return serde_json::from_str(literal).ok();
         }
-        if line < wanted.as_str() {
+        if line < prefix.as_str() {
             low = end + 1;
         } else {
             high = start;
@@ -26,7 +26,7 @@ pub(crate) fn describe(type_name: &str, field: Option<&str>) -> Option<String> {
 }
 
 /// The nearest character boundary at or before `at`.
-fn floor(at: usize) -> usize {
+fn floor_char_boundary(at: usize) -> usize {
     (0..=at).rev().find(|at| DESCRIPTIONS.is_char_boundary(*at)).unwrap_or(0)
 }
 
@@ -49,8 +49,8 @@ mod tests {
     #[test]
     fn every_line_is_found() {
         for line in DESCRIPTIONS.lines() {
-            let mut words = line.splitn(3, ' ');
-            let (name, field) = (words.next().unwrap(), words.next().unwrap());
+            let mut parts = line.splitn(3, ' ');
+            let (name, field) = (parts.next().unwrap(), parts.next().unwrap());
             assert!(describe(name, Some(field)).is_some(), "{name} {field}");
         }
     }

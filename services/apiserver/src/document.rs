@@ -17,7 +17,7 @@ pub(crate) fn read(path: &Path) -> Result<Value, Error> {
 }
 
 /// Parses a document of this kind in one of these versions, rejecting duplicate and unknown fields.
-pub(crate) fn strict<T: DeserializeOwned>(text: &[u8], kind: &str, versions: &[&str]) -> Result<T, String> {
+pub(crate) fn parse_strict<T: DeserializeOwned>(text: &[u8], kind: &str, versions: &[&str]) -> Result<T, String> {
     let parsed = codec::parse(Format::Yaml, text).map_err(|error| error.to_string())?;
     let (version, found) = codec::version_kind(&parsed.value).map_err(|error| error.to_string())?;
     if found != kind || !versions.contains(&version) {
@@ -35,15 +35,15 @@ pub(crate) fn strict<T: DeserializeOwned>(text: &[u8], kind: &str, versions: &[&
 }
 
 /// Deserializes a document of this version and kind.
-pub(crate) fn typed<T: DeserializeOwned>(document: Value, api_version: &str, kind: &str) -> Result<T, String> {
+pub(crate) fn from_value<T: DeserializeOwned>(document: Value, api_version: &str, kind: &str) -> Result<T, String> {
     let mut fields = match document {
         Value::Object(fields) => fields,
         _ => Map::new(),
     };
-    for (name, wanted) in [("apiVersion", api_version), ("kind", kind)] {
+    for (name, expected) in [("apiVersion", api_version), ("kind", kind)] {
         let found = fields.remove(name).unwrap_or_default();
-        if found != json!(wanted) {
-            return Err(format!("{name} is {found}, not {wanted:?}"));
+        if found != json!(expected) {
+            return Err(format!("{name} is {found}, not {expected:?}"));
         }
     }
     serde_json::from_value(Value::Object(fields)).map_err(|error| error.to_string())

@@ -21,7 +21,7 @@ pub(crate) enum Error {
     Rejected(#[source] Box<tonic::Status>),
     /// A store server's address is invalid.
     #[error("--etcd-servers {url}: {source}")]
-    Server {
+    StoreUrl {
         /// The configured URL.
         url: String,
         /// The underlying error.
@@ -38,7 +38,7 @@ pub(crate) enum Error {
     WatchEnded,
     /// A transaction failed although its comparisons hold.
     #[error("transaction failed although its comparisons hold")]
-    Unexplained,
+    UnexplainedTxnFailure,
     /// The bus can't be used.
     #[error("bus error: {0}")]
     Bus(#[from] trireme_bus::Error),
@@ -47,7 +47,7 @@ pub(crate) enum Error {
     Compacted,
     /// The requested revision does not exist yet.
     #[error("the required revision is a future revision")]
-    Future,
+    FutureRevision,
     /// The store is out of space.
     #[error("store database space exceeded")]
     NoSpace,
@@ -88,10 +88,10 @@ pub(crate) enum Error {
     Flag(String),
     /// The registry lacks a kind that the server itself needs.
     #[error("no kind is registered for {0}")]
-    Kind(String),
+    MissingKind(String),
     /// The kubelet client cannot be set up.
     #[error("failed to configure the kubelet client's TLS: {0}")]
-    Kubelets(#[source] trireme_service::Error),
+    KubeletTls(#[source] trireme_service::Error),
     /// An error from the host or the service harness.
     #[error(transparent)]
     Service(#[from] trireme_service::Error),
@@ -114,7 +114,7 @@ pub(crate) enum ValueError {
     Protobuf(#[from] trireme_machinery::Error),
     /// Its kind does not match its key.
     #[error("unexpected kind {kind} ({api_version})")]
-    Kind {
+    KindMismatch {
         /// Its kind.
         kind: String,
         /// Its API version.
@@ -128,10 +128,10 @@ pub(crate) enum ValueError {
     NoProvider,
     /// It should be encrypted, but is not.
     #[error("no matching prefix found: value is not encrypted and the identity provider is not configured")]
-    Plain,
+    NotEncrypted,
     /// It is encrypted with a key that the KMS plugin has not provided.
     #[error("failed to decrypt DEK: the KMS plugin has not returned it")]
-    Locked,
+    DekUnavailable,
     /// A KMS plugin error prevents encryption or decryption.
     #[error("{0}")]
     Kms(String),

@@ -48,7 +48,7 @@ const CIPHERS: [&str; 27] = [
 ];
 
 /// The TLS handshake settings from the flags.
-pub(crate) struct Handshake {
+pub(crate) struct TlsSettings {
     provider: Arc<CryptoProvider>,
     versions: Vec<&'static SupportedProtocolVersion>,
     certificates: Arc<Certificates>,
@@ -57,13 +57,13 @@ pub(crate) struct Handshake {
 /// The serving certificates, selected by SNI.
 #[derive(Debug)]
 struct Certificates {
-    own: Arc<dyn ResolvesServerCert>,
-    named: HashMap<String, Arc<dyn ResolvesServerCert>>,
+    default: Arc<dyn ResolvesServerCert>,
+    by_name: HashMap<String, Arc<dyn ResolvesServerCert>>,
 }
 
-// === impl Handshake ===
+// === impl TlsSettings ===
 
-impl Handshake {
+impl TlsSettings {
     /// Builds the settings from the flags. Certificates are reloaded when their files change.
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
@@ -78,12 +78,15 @@ impl Handshake {
         Ok(Self {
             provider: Arc::new(provider(listeners)?),
             versions,
-            certificates: Arc::new(Certificates { own: resolver(cert, key)?, named: named(listeners)? }),
+            certificates: Arc::new(Certificates {
+                default: resolver(cert, key)?,
+                by_name: sni_certificates(listeners)?,
+            }),
         })
     }
 
     /// Returns the TLS configuration of a listener that offers these ALPN protocols.
-    pub(crate) fn server(&self, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
+    pub(crate) fn server_config(&self, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
         let builder = ServerConfig::builder_with_provider(self.provider.clone())
             .with_protocol_versions(&self.versions)
             .map_err(|reason| Error::Flag(format!("--tls-cipher-suites, --tls-curve-preferences: {reason}")))?;
@@ -107,8 +110,9 @@ fn provider(listeners: &ListenerArgs) -> Result<CryptoProvider, Error> {
         provider.cipher_suites.retain(|suite| {
             let name = suite.suite().as_str().unwrap_or_default();
             // Some suites also have an older, shorter name.
-            let is_named = |wanted: &String| *wanted == name || Some(wanted.as_str()) == name.strip_suffix("_SHA256");
-            suite.tls13().is_some() || ciphers.iter().any(is_named)
+            let is_match =
+                |configured: &String| *configured == name || Some(configured.as_str()) == name.strip_suffix("_SHA256");
+            suite.tls13().is_some() || ciphers.iter().any(is_match)
         });
     }
     let curves = &listeners.tls_curve_preferences;
@@ -125,26 +129,28 @@ fn resolver(cert: &Path, key: &Path) -> Result<Arc<dyn ResolvesServerCert>, Erro
 
 /// The SNI certificates by name. An explicitly given name takes precedence over a name in a certificate, and an earlier
 /// certificate over a later one.
-fn named(listeners: &ListenerArgs) -> Result<HashMap<String, Arc<dyn ResolvesServerCert>>, Error> {
-    let mut named = HashMap::new();
+fn sni_certificates(listeners: &ListenerArgs) -> Result<HashMap<String, Arc<dyn ResolvesServerCert>>, Error> {
+    let mut by_name = HashMap::new();
     let pairs = || listeners.tls_sni_cert_key.iter().rev();
-    let (own, given) = (pairs().filter(|pair| pair.names.is_empty()), pairs().filter(|pair| !pair.names.is_empty()));
-    for pair in own.chain(given) {
+    let (implicit, explicit) =
+        (pairs().filter(|pair| pair.names.is_empty()), pairs().filter(|pair| !pair.names.is_empty()));
+    for pair in implicit.chain(explicit) {
         let certificate = resolver(&pair.cert, &pair.key)?;
-        let names = if pair.names.is_empty() { names(&pair.cert)? } else { pair.names.clone() };
-        named.extend(names.into_iter().map(|name| (name.to_lowercase(), certificate.clone())));
+        let names = if pair.names.is_empty() { certificate_names(&pair.cert)? } else { pair.names.clone() };
+        by_name.extend(names.into_iter().map(|name| (name.to_lowercase(), certificate.clone())));
     }
-    Ok(named)
+    Ok(by_name)
 }
 
 /// The names in a certificate.
-fn names(path: &Path) -> Result<Vec<String>, Error> {
-    let bad = |reason: String| Error::File { path: path.to_owned(), reason };
-    let certificate = CertificateDer::from_pem_file(path).map_err(|reason| bad(reason.to_string()))?;
-    let (_, parsed) = x509_parser::parse_x509_certificate(&certificate).map_err(|reason| bad(reason.to_string()))?;
-    let alternative = parsed.subject_alternative_name().map_err(|reason| bad(reason.to_string()))?;
+fn certificate_names(path: &Path) -> Result<Vec<String>, Error> {
+    let invalid = |reason: String| Error::File { path: path.to_owned(), reason };
+    let certificate = CertificateDer::from_pem_file(path).map_err(|reason| invalid(reason.to_string()))?;
+    let (_, parsed) =
+        x509_parser::parse_x509_certificate(&certificate).map_err(|reason| invalid(reason.to_string()))?;
+    let san = parsed.subject_alternative_name().map_err(|reason| invalid(reason.to_string()))?;
     let mut names = vec![Peer::from_certificate(&certificate)?.common_name];
-    for name in alternative.iter().flat_map(|alternative| &alternative.value.general_names) {
+    for name in san.iter().flat_map(|san| &san.value.general_names) {
         if let GeneralName::DNSName(name) = name {
             names.push((*name).to_owned());
         }
@@ -155,17 +161,17 @@ fn names(path: &Path) -> Result<Vec<String>, Error> {
 // === impl Certificates ===
 
 impl Certificates {
-    fn of(&self, name: &str) -> Option<&Arc<dyn ResolvesServerCert>> {
+    fn find(&self, name: &str) -> Option<&Arc<dyn ResolvesServerCert>> {
         let name = name.to_lowercase();
         let (_, domain) = name.split_once('.').unwrap_or_default();
-        self.named.get(&name).or_else(|| self.named.get(&format!("*.{domain}")))
+        self.by_name.get(&name).or_else(|| self.by_name.get(&format!("*.{domain}")))
     }
 }
 
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let named = hello.server_name().and_then(|name| self.of(name));
-        named.unwrap_or(&self.own).resolve(hello)
+        let matched = hello.server_name().and_then(|name| self.find(name));
+        matched.unwrap_or(&self.default).resolve(hello)
     }
 }
 
@@ -179,25 +185,25 @@ mod tests {
     use super::*;
 
     /// Writes certificates for these names to files named after them.
-    fn files(names: &[&str]) -> tempfile::TempDir {
+    fn write_certs(names: &[&str]) -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         for name in names {
-            let created = rcgen::generate_simple_self_signed(vec![(*name).to_owned()]).unwrap();
-            std::fs::write(dir.path().join(format!("{name}.crt")), created.cert.pem()).unwrap();
-            std::fs::write(dir.path().join(format!("{name}.key")), created.signing_key.serialize_pem()).unwrap();
+            let generated = rcgen::generate_simple_self_signed(vec![(*name).to_owned()]).unwrap();
+            std::fs::write(dir.path().join(format!("{name}.crt")), generated.cert.pem()).unwrap();
+            std::fs::write(dir.path().join(format!("{name}.key")), generated.signing_key.serialize_pem()).unwrap();
         }
         dir
     }
 
     /// A server whose default certificate is for `own`. In flags, `@x` expands to the files of `x`.
-    fn handshake(dir: &tempfile::TempDir, flags: &[&str]) -> Result<Handshake, String> {
+    fn settings(dir: &tempfile::TempDir, flags: &[&str]) -> Result<TlsSettings, String> {
         let file = |name: &str| dir.path().join(name).display().to_string();
         let pair = |name: &str| format!("{},{}", file(&format!("{name}.crt")), file(&format!("{name}.key")));
-        let mut all = vec!["trireme-apiserver".to_owned()];
-        all.push(format!("--tls-cert-file={}", file("own.crt")));
-        all.push(format!("--tls-private-key-file={}", file("own.key")));
+        let mut args = vec!["trireme-apiserver".to_owned()];
+        args.push(format!("--tls-cert-file={}", file("own.crt")));
+        args.push(format!("--tls-private-key-file={}", file("own.key")));
         for flag in flags {
-            all.push(match flag.split_once('@') {
+            args.push(match flag.split_once('@') {
                 Some((flag, name)) => {
                     let (name, names) =
                         name.split_once(':').map_or((name, String::new()), |(n, rest)| (n, format!(":{rest}")));
@@ -206,30 +212,30 @@ mod tests {
                 None => (*flag).to_owned(),
             });
         }
-        Handshake::new(&Config::try_parse_from(all).unwrap()).map_err(|error| error.to_string())
+        TlsSettings::new(&Config::try_parse_from(args).unwrap()).map_err(|error| error.to_string())
     }
 
     /// Connects with one TLS version and a server name. Returns the cipher suite and the certificate's names.
-    async fn shaken(
-        server: &Handshake,
-        spoken: &'static SupportedProtocolVersion,
+    async fn connect(
+        server: &TlsSettings,
+        client_version: &'static SupportedProtocolVersion,
         name: &str,
     ) -> Option<(ProtocolVersion, CipherSuite, Vec<String>)> {
         let client = ClientConfig::builder_with_provider(tls::provider())
-            .with_protocol_versions(&[spoken])
+            .with_protocol_versions(&[client_version])
             .unwrap()
             .dangerous()
             .with_custom_certificate_verifier(tls::any_server())
             .with_no_client_auth();
-        let (near, far) = tokio::io::duplex(1 << 16);
-        let accepting = TlsAcceptor::from(server.server(&["h2"]).unwrap()).accept(far);
+        let (client_io, server_io) = tokio::io::duplex(1 << 16);
+        let accepting = TlsAcceptor::from(server.server_config(&["h2"]).unwrap()).accept(server_io);
         let connecting =
-            TlsConnector::from(Arc::new(client)).connect(ServerName::try_from(name.to_owned()).unwrap(), near);
+            TlsConnector::from(Arc::new(client)).connect(ServerName::try_from(name.to_owned()).unwrap(), client_io);
         let (accepted, connected) = tokio::join!(accepting, connecting);
         let (_server, connected) = (accepted.ok()?, connected.ok()?);
         let session = connected.get_ref().1;
-        let rendered = &session.peer_certificates().unwrap()[0];
-        let (_, parsed) = x509_parser::parse_x509_certificate(rendered).unwrap();
+        let certificate = &session.peer_certificates().unwrap()[0];
+        let (_, parsed) = x509_parser::parse_x509_certificate(certificate).unwrap();
         let names = parsed.subject_alternative_name().unwrap().unwrap().value.general_names.iter();
         let names = names.map(|name| match name {
             GeneralName::DNSName(name) => (*name).to_owned(),
@@ -241,36 +247,37 @@ mod tests {
 
     #[tokio::test]
     async fn flags_set_versions_and_ciphers() {
-        let dir = files(&["own"]);
-        let plain = handshake(&dir, &[]).unwrap();
-        assert_eq!(shaken(&plain, &version::TLS12, "own").await.unwrap().0, ProtocolVersion::TLSv1_2);
-        let new = handshake(&dir, &["--tls-min-version=VersionTLS13"]).unwrap();
-        assert!(shaken(&new, &version::TLS12, "own").await.is_none());
-        assert_eq!(shaken(&new, &version::TLS13, "own").await.unwrap().0, ProtocolVersion::TLSv1_3);
+        let dir = write_certs(&["own"]);
+        let defaults = settings(&dir, &[]).unwrap();
+        assert_eq!(connect(&defaults, &version::TLS12, "own").await.unwrap().0, ProtocolVersion::TLSv1_2);
+        let tls13_only = settings(&dir, &["--tls-min-version=VersionTLS13"]).unwrap();
+        assert!(connect(&tls13_only, &version::TLS12, "own").await.is_none());
+        assert_eq!(connect(&tls13_only, &version::TLS13, "own").await.unwrap().0, ProtocolVersion::TLSv1_3);
 
         // These tests use elliptic curve keys.
         for (name, cipher) in [
             ("TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256", CipherSuite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256),
             ("TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305", CipherSuite::TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256),
         ] {
-            let one = handshake(&dir, &[&format!("--tls-cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA,{name}")]).unwrap();
-            assert_eq!(shaken(&one, &version::TLS12, "own").await.unwrap().1, cipher);
-            assert!(shaken(&one, &version::TLS13, "own").await.is_some());
+            let single_cipher =
+                settings(&dir, &[&format!("--tls-cipher-suites=TLS_RSA_WITH_AES_128_CBC_SHA,{name}")]).unwrap();
+            assert_eq!(connect(&single_cipher, &version::TLS12, "own").await.unwrap().1, cipher);
+            assert!(connect(&single_cipher, &version::TLS13, "own").await.is_some());
         }
-        let rejected = handshake(&dir, &["--tls-cipher-suites=x"]).err().unwrap();
+        let rejected = settings(&dir, &["--tls-cipher-suites=x"]).err().unwrap();
         assert_eq!(rejected, "Cipher suite x not supported or doesn't exist");
-        let curve = handshake(&dir, &["--tls-curve-preferences=23"]).unwrap();
-        assert!(shaken(&curve, &version::TLS13, "own").await.is_some());
-        assert!(handshake(&dir, &["--tls-curve-preferences=7"]).unwrap().server(&["h2"]).is_err());
+        let curve = settings(&dir, &["--tls-curve-preferences=23"]).unwrap();
+        assert!(connect(&curve, &version::TLS13, "own").await.is_some());
+        assert!(settings(&dir, &["--tls-curve-preferences=7"]).unwrap().server_config(&["h2"]).is_err());
     }
 
     /// Based on upstream's `TestServerRunWithSNI`.
     #[tokio::test]
     async fn sni_selects_the_certificate() {
-        let dir = files(&["own", "a.example.com", "other"]);
+        let dir = write_certs(&["own", "a.example.com", "other"]);
         let flags = ["--tls-sni-cert-key=@a.example.com", "--tls-sni-cert-key=@other:*.example.com,b.test"];
-        let server = handshake(&dir, &flags).unwrap();
-        for (requested, rendered) in [
+        let server = settings(&dir, &flags).unwrap();
+        for (requested, expected) in [
             ("a.example.com", "a.example.com"),
             ("A.Example.com", "a.example.com"),
             ("c.example.com", "other"),
@@ -278,7 +285,7 @@ mod tests {
             ("c.b.test", "own"),
             ("x.y.example.com", "own"),
         ] {
-            assert_eq!(shaken(&server, &version::TLS13, requested).await.unwrap().2, [rendered], "{requested}");
+            assert_eq!(connect(&server, &version::TLS13, requested).await.unwrap().2, [expected], "{requested}");
         }
     }
 }

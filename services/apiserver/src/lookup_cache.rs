@@ -31,7 +31,7 @@ struct Entry {
 /// Expires each entry after its own TTL.
 struct EntryTtl;
 
-/// Longer TTLs are cut to this, so that adding one to an instant cannot overflow.
+/// Longer TTLs are capped at this, so that adding one to an instant cannot overflow.
 const MAX_TTL: Duration = Duration::from_hours(365 * 24);
 
 // === impl LookupCache ===
@@ -61,12 +61,12 @@ where
     }
 
     /// Caches a value that never expires.
-    pub(crate) fn keep(&self, key: K, value: T) {
+    pub(crate) fn put_without_ttl(&self, key: K, value: T) {
         self.insert(key, value, None);
     }
 
-    /// Returns the cached value, or else keeps a new one. Concurrent callers get the same one.
-    pub(crate) fn get_or_keep(&self, key: K, create: impl FnOnce() -> T) -> T {
+    /// Returns the cached value, or else caches a new one without a TTL. Concurrent callers get the same one.
+    pub(crate) fn get_or_insert_with(&self, key: K, create: impl FnOnce() -> T) -> T {
         if let Some(cached) = self.get(&key) {
             return cached;
         }
@@ -123,10 +123,10 @@ mod tests {
     #[test]
     fn the_least_recently_used_entry_is_evicted() {
         let cache = LookupCache::<u8>::new(2);
-        cache.keep(digest("a"), 1);
-        cache.keep(digest("b"), 2);
-        assert_eq!(cache.get_or_keep(digest("a"), || 9), 1);
-        assert_eq!(cache.get_or_keep(digest("c"), || 3), 3);
+        cache.put_without_ttl(digest("a"), 1);
+        cache.put_without_ttl(digest("b"), 2);
+        assert_eq!(cache.get_or_insert_with(digest("a"), || 9), 1);
+        assert_eq!(cache.get_or_insert_with(digest("c"), || 3), 3);
         assert_eq!(["a", "b", "c"].map(|key| cache.get(&digest(key))), [Some(1), None, Some(3)]);
     }
 }

@@ -25,11 +25,11 @@ pub(crate) fn pod_path(group: &str, plural: &str) -> Option<&'static [&'static s
 }
 
 /// The lists of containers in a Pod's spec.
-pub(crate) const CONTAINERS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
+pub(crate) const CONTAINER_FIELDS: [&str; 3] = ["initContainers", "containers", "ephemeralContainers"];
 
 /// All containers of a Pod's spec, each with the list it is in.
 pub(crate) fn containers(spec: &Value) -> impl Iterator<Item = (&'static str, &Value)> {
-    CONTAINERS.into_iter().flat_map(move |list| items(&spec[list]).map(move |container| (list, container)))
+    CONTAINER_FIELDS.into_iter().flat_map(move |list| items(&spec[list]).map(move |container| (list, container)))
 }
 
 /// The value of a string field, or an empty string.
@@ -40,35 +40,34 @@ pub(crate) fn text<'a>(value: &'a Value, field: &str) -> &'a str {
 
 /// The names of the Secrets that a Pod's spec refers to.
 pub(crate) fn secret_names(spec: &Value) -> impl Iterator<Item = &str> {
-    let of_environment =
-        environment(spec).flat_map(|source| [&source["secretKeyRef"]["name"], &source["secretRef"]["name"]]);
-    let of_volumes = items(&spec["volumes"]).flat_map(|volume| {
-        let own = [
+    let from_env = env_sources(spec).flat_map(|source| [&source["secretKeyRef"]["name"], &source["secretRef"]["name"]]);
+    let from_volumes = items(&spec["volumes"]).flat_map(|volume| {
+        let direct = [
             &volume["secret"]["secretName"],
             &volume["azureFile"]["secretName"],
             &volume["csi"]["nodePublishSecretRef"]["name"],
         ];
-        let of_drivers = volume.as_object().into_iter().flatten().map(|(_, source)| &source["secretRef"]["name"]);
-        own.into_iter().chain(of_drivers).chain(sources(volume).map(|source| &source["secret"]["name"]))
+        let from_drivers = volume.as_object().into_iter().flatten().map(|(_, source)| &source["secretRef"]["name"]);
+        direct.into_iter().chain(from_drivers).chain(volume_sources(volume).map(|source| &source["secret"]["name"]))
     });
-    let of_images = items(&spec["imagePullSecrets"]).map(|secret| &secret["name"]);
-    of_images.chain(of_environment).chain(of_volumes).filter_map(Value::as_str)
+    let pull_secrets = items(&spec["imagePullSecrets"]).map(|secret| &secret["name"]);
+    pull_secrets.chain(from_env).chain(from_volumes).filter_map(Value::as_str)
 }
 
 /// The names of the ConfigMaps that a Pod's spec refers to.
 pub(crate) fn config_map_names(spec: &Value) -> impl Iterator<Item = &str> {
-    let of_environment = environment(spec).flat_map(|source| [&source["configMapKeyRef"], &source["configMapRef"]]);
-    let of_volumes = items(&spec["volumes"]).flat_map(sources).map(|source| &source["configMap"]);
-    of_environment.chain(of_volumes).filter_map(|reference| reference["name"].as_str())
+    let from_env = env_sources(spec).flat_map(|source| [&source["configMapKeyRef"], &source["configMapRef"]]);
+    let from_volumes = items(&spec["volumes"]).flat_map(volume_sources).map(|source| &source["configMap"]);
+    from_env.chain(from_volumes).filter_map(|reference| reference["name"].as_str())
 }
 
 /// A volume and its projected sources.
-pub(crate) fn sources(volume: &Value) -> impl Iterator<Item = &Value> {
+pub(crate) fn volume_sources(volume: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(volume).chain(items(&volume["projected"]["sources"]))
 }
 
 /// Where the containers' environments come from: `valueFrom` of single variables, and whole sources.
-fn environment(spec: &Value) -> impl Iterator<Item = &Value> {
+fn env_sources(spec: &Value) -> impl Iterator<Item = &Value> {
     containers(spec).flat_map(|(_, container)| {
         items(&container["env"]).map(|variable| &variable["valueFrom"]).chain(items(&container["envFrom"]))
     })

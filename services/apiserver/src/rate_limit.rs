@@ -43,8 +43,8 @@ impl TokenBucket {
 
     /// Waits for a token and takes it.
     pub(crate) async fn take(&self) {
-        while let Err(empty) = self.0.check() {
-            tokio::time::sleep_until(empty.earliest_possible().into()).await;
+        while let Err(not_until) = self.0.check() {
+            tokio::time::sleep_until(not_until.earliest_possible().into()).await;
         }
     }
 }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn an_idle_bucket_holds_no_more_than_its_burst() {
+    async fn idle_bucket_is_capped_at_burst() {
         let bucket = TokenBucket::new(2.0, 3);
         for _ in 0..2 {
             assert_eq!([(); 4].map(|()| bucket.try_take()), [true, true, true, false]);

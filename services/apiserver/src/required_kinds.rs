@@ -8,5 +8,5 @@ use crate::error::Error;
 
 /// The kind of a resource in version 1 of its group.
 pub(crate) fn kind(registry: &Registry, group: &str, plural: &str) -> Result<Arc<Kind>, Error> {
-    registry.by_resource(group, "v1", plural).ok_or_else(|| Error::Kind(plural.to_owned()))
+    registry.by_resource(group, "v1", plural).ok_or_else(|| Error::MissingKind(plural.to_owned()))
 }

@@ -17,12 +17,12 @@ use crate::cache::{BuiltinKinds, Cache, CacheReader, Feeds};
 use crate::config::Config;
 use crate::error::Error;
 use crate::flowcontrol::Controller;
-use crate::handshake::Handshake;
+use crate::handshake::TlsSettings;
 use crate::pipeline::Engine;
 use crate::pipeline::audit::Audit;
 use crate::pipeline::engine::EngineConfig;
 use crate::pipeline::limit::{Limits, Pools};
-use crate::rest::{Draining, Middleware};
+use crate::rest::{Drain, Middleware};
 use crate::shutdown_delay::ShutdownDelay;
 use crate::storage::hints::Follower;
 use crate::storage::read_index::ReadIndex;
@@ -35,22 +35,23 @@ const BACKLOG: u32 = 4096;
 
 /// Runs the API server until shutdown is requested, and then for the delay that its flags specify.
 pub async fn run(config: Config, service: trireme_service::Context) -> anyhow::Result<()> {
-    config.check()?;
-    let (shutdown_requested, draining) = (service.shutdown.clone(), Draining::default());
+    config.validate()?;
+    let (shutdown_requested, drain) = (service.shutdown.clone(), Drain::default());
     if config.shutdown_period().is_zero() {
-        return serve(config, service, shutdown_requested, draining).await;
+        return serve(config, service, shutdown_requested, drain).await;
     }
-    let lasting = ShutdownDelay::new(&service, &config, draining.clone());
-    let served = serve(config, lasting.service.clone(), shutdown_requested, draining).await;
-    lasting.end().await.and(served)
+    let delay = ShutdownDelay::new(&service, &config, drain.clone());
+    let result = serve(config, delay.service.clone(), shutdown_requested, drain).await;
+    delay.finish().await.and(result)
 }
 
-/// Serves until `service` shuts down. `shutdown_requested` is cancelled when the process is asked to stop, which may be earlier.
+/// Serves until `service` shuts down. `shutdown_requested` is cancelled when the process is asked to stop, which may be
+/// earlier.
 async fn serve(
     config: Config,
     service: trireme_service::Context,
     shutdown_requested: CancellationToken,
-    draining: Draining,
+    drain: Drain,
 ) -> anyhow::Result<()> {
     let config = Arc::new(config);
     let kinds = Registry::builtin();
@@ -68,32 +69,32 @@ async fn serve(
         tasks.supervise(format!("KMS plugin {}", kms.name()), move || kms.clone().poll());
     }
 
-    let disabled = config.enabled.unserved(kinds).map_err(Error::Flag)?;
-    let cached = BuiltinKinds { all: kinds, disabled, internal: reservation_kind(kinds).into_iter().collect() };
-    let (cache, feeds) = Cache::start(cached, root.clone(), encryption.clone());
-    let (reads, read_index_task) = ReadIndex::new(client.clone());
+    let disabled = config.enabled.disabled_kinds(kinds).map_err(Error::Flag)?;
+    let builtin_kinds = BuiltinKinds { all: kinds, disabled, internal: reservation_kind(kinds).into_iter().collect() };
+    let (cache, feeds) = Cache::start(builtin_kinds, root.clone(), encryption.clone());
+    let (read_index, read_index_task) = ReadIndex::new(client.clone());
     tasks.spawn_until_shutdown("read index", OnPanic::Shutdown, read_index_task);
-    follow_store(&config, tasks, &client, &root, &reads, feeds).await?;
+    follow_store(&config, tasks, &client, &root, &read_index, feeds).await?;
     let compact = (client.clone(), config.etcd_compaction_interval);
     tasks.supervise("compactor", move || compactor::run(compact.0.clone(), compact.1));
 
     // Audit events are accepted until both listeners have closed.
-    let audited = CancellationToken::new();
-    let listeners = Arc::new(audited.clone().drop_guard());
+    let audit_shutdown = CancellationToken::new();
+    let audit_guard = Arc::new(audit_shutdown.clone().drop_guard());
     let reader = CacheReader { cache: cache.clone(), root: root.clone() };
-    let audit = Audit::open(&config.audit, &Clients::new(Arc::new(reader)), tasks, &audited)?;
+    let audit = Audit::open(&config.audit, &Clients::new(Arc::new(reader)), tasks, &audit_shutdown)?;
     let (limits, controller) = limits(&config);
     let engine = Engine::new(EngineConfig {
         root,
         client: client.clone(),
         cache: cache.clone(),
-        reads,
+        read_index,
         encryption,
         event_ttl: config.event_ttl,
         event_lease_reuse: Duration::from_secs(config.lease_reuse_duration_seconds),
         livez_grace: config.listeners.livez_grace_period,
         trace_window: config.trace_window,
-        min_watch: Duration::from_secs(config.min_request_timeout.max(1)),
+        min_watch_timeout: Duration::from_secs(config.min_request_timeout.max(1)),
         request_timeout: config.request_timeout,
         limits,
         audit,
@@ -103,16 +104,16 @@ async fn serve(
     });
 
     let listener = listen(config.rest_address(), config.listeners.permit_port_sharing)
-        .with_context(|| format!("--bind-address and --secure-port: cannot listen at {}", config.rest_address()))?;
-    let resources = tokio::net::TcpListener::bind(config.resources_address())
+        .with_context(|| format!("--bind-address and --secure-port: cannot listen on {}", config.rest_address()))?;
+    let grpc_listener = tokio::net::TcpListener::bind(config.resources_address())
         .await
-        .with_context(|| format!("--resources-port: cannot listen at {}", config.resources_address()))?;
+        .with_context(|| format!("--resources-port: cannot listen on {}", config.resources_address()))?;
     // With port 0 the system chose the port, and clients must use that one.
     let secure_port = listener.local_addr()?.port();
     let config = Arc::new(Config { secure_port, ..(*config).clone() });
     checks::install(&service.health, tasks, &client, &engine, &config);
-    let handshake = Handshake::new(&config)?;
-    let connect = assembly::install_parts(&engine, &config, tasks, shutdown_requested)?;
+    let tls_settings = TlsSettings::new(&config)?;
+    let proxy = assembly::install_parts(&engine, &config, tasks, shutdown_requested)?;
     if let Some(controller) = controller {
         tasks.spawn_until_shutdown(
             "priority and fairness",
@@ -121,16 +122,16 @@ async fn serve(
         );
     }
 
-    let grpc = grpc::Listener::new(engine.clone(), resources, handshake.server(tls::ALPN_H2)?)?;
+    let grpc = grpc::Listener::new(engine.clone(), grpc_listener, tls_settings.server_config(tls::ALPN_H2)?)?;
     let protocols: &[&str] = if config.listeners.disable_http2_serving { &["http/1.1"] } else { tls::ALPN_HTTP };
-    let (https, middleware) = (handshake.server(protocols)?, Middleware::new(&config.listeners, draining));
+    let (https, middleware) = (tls_settings.server_config(protocols)?, Middleware::new(&config.listeners, drain));
     let rest_listener =
-        rest::Listener::open(engine.clone(), connect, listener, &https, middleware, config.common.worker_threads)?;
-    tracing::info!(https = %rest_listener.address, resources = %grpc.address, "the API server is listening");
+        rest::Listener::open(engine.clone(), proxy, listener, &https, middleware, config.common.worker_threads)?;
+    tracing::info!(https = %rest_listener.address, grpc_listener = %grpc.address, "the API server is listening");
     let shutdown = service.shutdown.clone();
-    let retained = listeners.clone();
+    let grpc_audit_guard = audit_guard.clone();
     tasks.spawn("resources", OnPanic::Shutdown, async move {
-        let _kept = retained;
+        let _guard = grpc_audit_guard;
         if let Err(error) = grpc.run(shutdown).await {
             tracing::error!(%error, "the gRPC listener failed");
         }
@@ -138,7 +139,7 @@ async fn serve(
     let handle = rest_listener.handle.clone();
     let shutdown = service.shutdown.clone();
     tokio::select! {
-        ended = rest_listener.running => ended.context("the HTTPS listener failed"),
+        result = rest_listener.task => result.context("the HTTPS listener failed"),
         () = async move {
             shutdown.cancelled().await;
             // Watches never end by themselves, so the listener waits for the other requests and then closes.
@@ -153,14 +154,14 @@ async fn follow_store(
     tasks: &Tasks,
     client: &Client,
     root: &str,
-    reads: &ReadIndex,
+    read_index: &ReadIndex,
     mut feeds: Feeds,
 ) -> anyhow::Result<()> {
     let bus = match config.bus.options("apiserver") {
         Some(options) => Some(Bus::nats(&options).await?),
         None => None,
     };
-    let (client, root, expected) = (client.clone(), root.to_owned(), reads.newest());
+    let (client, root, expected) = (client.clone(), root.to_owned(), read_index.latest());
     tasks.spawn_until_shutdown("feed", OnPanic::Shutdown, async move {
         // A feed ends when the cache's writer panics, and its successor then requests another.
         while let Some(feed) = feeds.recv().await {
@@ -177,15 +178,15 @@ async fn follow_store(
 /// Returns the request limits, and their controller if API objects configure them.
 fn limits(config: &Config) -> (Limits, Option<Controller>) {
     if config.enable_priority_and_fairness {
-        let (control, controller) = Controller::new(config.inflight());
-        return (Limits::Fair(control), Some(controller));
+        let (control, controller) = Controller::new(config.total_inflight_limit());
+        return (Limits::PriorityAndFairness(control), Some(controller));
     }
-    (Limits::Plain(Pools::new(config.max_requests_inflight, config.max_mutating_requests_inflight)), None)
+    (Limits::MaxInFlight(Pools::new(config.max_requests_inflight, config.max_mutating_requests_inflight)), None)
 }
 
 /// Binds the HTTPS listener, optionally sharing its port with other servers.
-fn listen(address: SocketAddr, shares: bool) -> std::io::Result<TcpListener> {
-    if !shares {
+fn listen(address: SocketAddr, share_port: bool) -> std::io::Result<TcpListener> {
+    if !share_port {
         let listener = TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
         return Ok(listener);

@@ -8,7 +8,7 @@ use trireme_service::Context;
 use trireme_service::tasks::{OnPanic, Tasks};
 
 use crate::config::Config;
-use crate::rest::Draining;
+use crate::rest::Drain;
 
 /// How long tasks have to exit after the server.
 const TASK_EXIT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -23,32 +23,32 @@ pub(crate) struct ShutdownDelay {
 
 impl ShutdownDelay {
     /// Derives the context from the process's own.
-    pub(crate) fn new(process: &Context, config: &Config, draining: Draining) -> Self {
+    pub(crate) fn new(process: &Context, config: &Config, drain: Drain) -> Self {
         let shutdown = CancellationToken::new();
-        let (shutdown_requested, ended) = (process.shutdown.clone(), shutdown.clone());
+        let (shutdown_requested, stop) = (process.shutdown.clone(), shutdown.clone());
         let (delay, drain_timeout) = (config.listeners.shutdown_delay_duration, config.request_timeout);
-        let rejects = config.listeners.shutdown_send_retry_after;
+        let send_retry_after = config.listeners.shutdown_send_retry_after;
         process.tasks.spawn("shutdown delay", OnPanic::Shutdown, async move {
-            let last = async {
+            let delay_and_drain = async {
                 shutdown_requested.cancelled().await;
                 tracing::info!("delaying shutdown for {delay:?}");
                 sleep(delay).await;
-                if rejects && timeout(drain_timeout, draining.begin()).await.is_err() {
+                if send_retry_after && timeout(drain_timeout, drain.drain()).await.is_err() {
                     tracing::warn!("some requests did not finish in time");
                 }
             };
             tokio::select! {
-                () = last => {}
-                () = ended.cancelled() => {}
+                () = delay_and_drain => {}
+                () = stop.cancelled() => {}
             }
-            ended.cancel();
+            stop.cancel();
         });
         let tasks = Tasks::new(shutdown.clone());
         Self { service: Context { shutdown, tasks, ..process.clone() } }
     }
 
     /// Stops the server's remaining tasks after it has returned.
-    pub(crate) async fn end(self) -> anyhow::Result<()> {
+    pub(crate) async fn finish(self) -> anyhow::Result<()> {
         let Context { shutdown, tasks, .. } = self.service;
         shutdown.cancel();
         for name in tasks.finish(TASK_EXIT_TIMEOUT).await {

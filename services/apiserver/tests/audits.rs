@@ -32,19 +32,19 @@ async fn policy_selects_recorded_events() {
     let flags = [format!("--audit-log-path={}", log.display()), format!("--audit-policy-file={}", policy.display())];
     let cluster = Cluster::start_with(&[&flags[0], &flags[1]]).await;
     let maps = cluster.namespace("a").await;
-    let stages = async |id: &str, wanted: &[&str]| {
-        let all = async || {
+    let wait_for_stages = async |id: &str, expected: &[&str]| {
+        let poll = async || {
             let events = events(&log, id);
-            events.iter().map(|(stage, _)| stage.as_str()).eq(wanted.iter().copied()).then_some(events)
+            events.iter().map(|(stage, _)| stage.as_str()).eq(expected.iter().copied()).then_some(events)
         };
-        cluster.wait_for(&format!("{wanted:?} of {id}"), all).await
+        cluster.wait_for(&format!("{expected:?} of {id}"), poll).await
     };
 
     let secret = json!({"metadata": {"name": "s"}, "stringData": {"k": "v"}}).to_string();
     cluster.send("POST", "/api/v1/namespaces/a/secrets", &[("audit-id", "secret")], &secret).await;
-    let map = json!({"metadata": {"name": "m"}, "data": {"k": "v"}}).to_string();
-    assert_eq!(cluster.send("POST", &maps, &[("audit-id", "made")], &map).await.status, 201);
-    let created = stages("made", &["RequestReceived", "ResponseComplete"]).await;
+    let config_map = json!({"metadata": {"name": "m"}, "data": {"k": "v"}}).to_string();
+    assert_eq!(cluster.send("POST", &maps, &[("audit-id", "made")], &config_map).await.status, 201);
+    let created = wait_for_stages("made", &["RequestReceived", "ResponseComplete"]).await;
     assert!(created[0].1.get("responseStatus").is_none(), "{}", created[0].1);
     let event = &created[1].1;
     assert_eq!(
@@ -57,11 +57,11 @@ async fn policy_selects_recorded_events() {
     let headers = [("audit-id", "patched"), ("content-type", "application/merge-patch+json")];
     let patch = json!({"data": {"k": "w"}});
     cluster.send("PATCH", &format!("{maps}/m"), &headers, &patch.to_string()).await;
-    let patched = stages("patched", &["RequestReceived", "ResponseComplete"]).await;
+    let patched = wait_for_stages("patched", &["RequestReceived", "ResponseComplete"]).await;
     assert_eq!(patched[1].1["requestObject"], patch);
 
     cluster.send("GET", &format!("{maps}?watch=1&timeoutSeconds=1"), &[("audit-id", "watched")], "").await;
-    let watched = stages("watched", &["ResponseStarted", "ResponseComplete"]).await;
+    let watched = wait_for_stages("watched", &["ResponseStarted", "ResponseComplete"]).await;
     assert_eq!(watched[1].1["responseStatus"]["code"], 200);
     // This request preceded all the others, so its events would have been written by now.
     assert!(events(&log, "secret").is_empty());
@@ -95,19 +95,19 @@ async fn disconnected_client_is_audited() {
     let hook = Hook::start(|_, _| None).await;
     let rule = json!({"operations": ["CREATE"], "apiGroups": [""], "apiVersions": ["v1"], "resources": ["configmaps"]});
     let webhook = json!({
-        "name": "slow.example.com", "clientConfig": hook.at("/slow"), "rules": [rule], "timeoutSeconds": 2,
+        "name": "slow.example.com", "clientConfig": hook.url_config("/slow"), "rules": [rule], "timeoutSeconds": 2,
         "sideEffects": "None", "admissionReviewVersions": ["v1"],
     });
     let configuration = json!({"metadata": {"name": "slow"}, "webhooks": [webhook]});
     let configurations = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
     assert_eq!(cluster.post(configurations, &configuration).await.status, 201);
-    let map = json!({"metadata": {"name": "m"}}).to_string();
+    let config_map = json!({"metadata": {"name": "m"}}).to_string();
     tokio::select! {
-        response = cluster.send("POST", &maps, &[("audit-id", "left")], &map) => panic!("{}", response.text),
-        () = cluster.wait_for("the question", async || (!hook.reviews("/slow").is_empty()).then_some(())) => {}
+        response = cluster.send("POST", &maps, &[("audit-id", "left")], &config_map) => panic!("{}", response.text),
+        () = cluster.wait_for("the admission review", async || (!hook.reviews("/slow").is_empty()).then_some(())) => {}
     }
-    let ended = async || events(&log, "left").into_iter().find(|(stage, _)| stage == "ResponseComplete");
-    let (_, event) = cluster.wait_for("the event", ended).await;
+    let completed = async || events(&log, "left").into_iter().find(|(stage, _)| stage == "ResponseComplete");
+    let (_, event) = cluster.wait_for("the event", completed).await;
     assert_eq!((&event["verb"], &event["objectRef"]["name"]), (&json!("create"), &json!("m")));
 }
 
@@ -118,6 +118,6 @@ async fn invalid_policy_fails_startup() {
     std::fs::write(&policy, "apiVersion: audit.k8s.io/v1\nkind: Policy\nrules: [{level: Full}]\n").unwrap();
     let mut cluster = Cluster::new();
     cluster.start_api(&[&format!("--audit-policy-file={}", policy.display())]);
-    let (in_order, log) = cluster.wait_for_exit();
-    assert!(!in_order && log.contains("rules[0].level: Unsupported value"), "{log}");
+    let (success, log) = cluster.wait_for_exit();
+    assert!(!success && log.contains("rules[0].level: Unsupported value"), "{log}");
 }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use crate::harness::Cluster;
 use crate::hook::Hook;
 
-fn file(authorizers: &Value) -> String {
+fn config_file(authorizers: &Value) -> String {
     let version = "apiserver.config.k8s.io/v1";
     json!({"apiVersion": version, "kind": "AuthorizationConfiguration", "authorizers": authorizers}).to_string()
 }
@@ -28,8 +28,8 @@ async fn webhook_joins_the_configured_chain() {
         "matchConditions": [{"expression": "request.user == 'alice'"}],
     });
     let (node, rbac) = (json!({"type": "Node", "name": "node"}), json!({"type": "RBAC", "name": "rbac"}));
-    let validator = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
-    std::fs::write(&configuration, file(&json!([node, validator, rbac]))).unwrap();
+    let authorizer = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
+    std::fs::write(&configuration, config_file(&json!([node, authorizer, rbac]))).unwrap();
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
     cluster.ready().await;
@@ -40,28 +40,28 @@ async fn webhook_joins_the_configured_chain() {
         (response.status, response.message())
     };
     assert_eq!(request("alice", "GET", &maps).await.0, 200);
-    let one = format!("{maps}/x");
-    let rejected = |user: &str, verb: &str, reason: &str| {
-        let what = format!("resource \"configmaps\" in API group \"\" in the namespace \"a\"{reason}");
-        (403, format!("configmaps \"x\" is forbidden: User \"{user}\" cannot {verb} {what}"))
+    let config_map = format!("{maps}/x");
+    let forbidden = |user: &str, verb: &str, reason: &str| {
+        let suffix = format!("resource \"configmaps\" in API group \"\" in the namespace \"a\"{reason}");
+        (403, format!("configmaps \"x\" is forbidden: User \"{user}\" cannot {verb} {suffix}"))
     };
-    assert_eq!(request("alice", "DELETE", &one).await, rejected("alice", "delete", ": so it is"));
-    assert_eq!(request("alice", "GET", &one).await, rejected("alice", "get", ": judge: so it is"));
-    assert_eq!(request("bob", "GET", &one).await, rejected("bob", "get", ""));
+    assert_eq!(request("alice", "DELETE", &config_map).await, forbidden("alice", "delete", ": so it is"));
+    assert_eq!(request("alice", "GET", &config_map).await, forbidden("alice", "get", ": judge: so it is"));
+    assert_eq!(request("bob", "GET", &config_map).await, forbidden("bob", "get", ""));
     let reviews = hook.reviews("/judge");
     assert!(reviews.iter().all(|review| review["spec"]["user"] == "alice"), "{reviews:?}");
-    let requested = json!({"namespace": "a", "verb": "list", "version": "v1", "resource": "configmaps"});
-    assert_eq!(reviews[0]["spec"]["resourceAttributes"], requested);
+    let attributes = json!({"namespace": "a", "verb": "list", "version": "v1", "resource": "configmaps"});
+    assert_eq!(reviews[0]["spec"]["resourceAttributes"], attributes);
     // The webhook's decision also applies to access reviews.
-    let query = json!({"user": "alice", "groups": ["system:authenticated"], "resourceAttributes": requested});
+    let query = json!({"user": "alice", "groups": ["system:authenticated"], "resourceAttributes": attributes});
     let review = cluster.post("/apis/authorization.k8s.io/v1/subjectaccessreviews", &json!({"spec": query})).await;
     assert_eq!(review.json()["status"], json!({"allowed": true, "reason": "so it is"}));
     assert_eq!(hook.reviews("/judge").len(), reviews.len());
 
-    let all = json!({"type": "AlwaysAllow", "name": "alwaysallow"});
-    std::fs::write(&configuration, file(&json!([node, rbac, all]))).unwrap();
-    let may = async || (request("bob", "GET", &maps).await.0 == 200).then_some(());
-    cluster.wait_for("the new authorizers", may).await;
+    let always_allow = json!({"type": "AlwaysAllow", "name": "alwaysallow"});
+    std::fs::write(&configuration, config_file(&json!([node, rbac, always_allow]))).unwrap();
+    let is_allowed = async || (request("bob", "GET", &maps).await.0 == 200).then_some(());
+    cluster.wait_for("the new authorizers", is_allowed).await;
 }
 
 /// A fail-open webhook times out at the deadline, which the client chooses. Upstream ends the request at that point.
@@ -78,17 +78,17 @@ async fn slow_authorizer_does_not_outlast_the_deadline() {
         "matchConditionSubjectAccessReviewVersion": "v1",
         "matchConditions": [{"expression": "request.user == 'alice'"}],
     });
-    let validator = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
-    let all = json!({"type": "AlwaysAllow", "name": "alwaysallow"});
-    std::fs::write(&configuration, file(&json!([validator, all]))).unwrap();
+    let authorizer = json!({"type": "Webhook", "name": "judge", "webhook": webhook});
+    let always_allow = json!({"type": "AlwaysAllow", "name": "alwaysallow"});
+    std::fs::write(&configuration, config_file(&json!([authorizer, always_allow]))).unwrap();
     cluster.start_store();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
     cluster.ready().await;
     let request =
         async |user: &str| cluster.send("GET", "/version?timeout=1s", &[("impersonate-user", user)], "").await;
     assert_eq!(request("bob").await.status, 200);
-    let early = request("alice").await;
-    assert_eq!(early.status, 504, "{}", early.text);
+    let timed_out = request("alice").await;
+    assert_eq!(timed_out.status, 504, "{}", timed_out.text);
     assert!(!hook.reviews("/judge").is_empty());
 }
 
@@ -96,10 +96,10 @@ async fn slow_authorizer_does_not_outlast_the_deadline() {
 async fn invalid_file_fails_startup() {
     let mut cluster = Cluster::new();
     let configuration = cluster.dir.path().join("authorization.yaml");
-    std::fs::write(&configuration, file(&json!([]))).unwrap();
+    std::fs::write(&configuration, config_file(&json!([]))).unwrap();
     cluster.start_api(&[&format!("--authorization-config={}", configuration.display())]);
-    let (in_order, log) = cluster.wait_for_exit();
-    assert!(!in_order && log.contains("at least one authorization mode must be defined"), "{log}");
+    let (success, log) = cluster.wait_for_exit();
+    assert!(!success && log.contains("at least one authorization mode must be defined"), "{log}");
 }
 
 /// As in kube-apiserver 1.37.2: a Role may not name URLs at all, but only a user who holds those permissions gets that

@@ -9,7 +9,7 @@ use crate::harness::Cluster;
 /// The time limit for the worst body, even on a slow machine. A quadratic algorithm would take minutes.
 const TIME_LIMIT: Duration = Duration::from_secs(50);
 /// The memory limit for the worst body, in MiB.
-const MEMORY_LIMIT: u64 = 512;
+const MEMORY_LIMIT_MIB: u64 = 512;
 
 #[tokio::test]
 async fn malformed_request_errors_match_upstream() {
@@ -17,7 +17,7 @@ async fn malformed_request_errors_match_upstream() {
     let maps = cluster.namespace("a").await;
     let post = async |headers: &[(&str, &str)], body: &str| cluster.send("POST", &maps, headers, body).await;
 
-    for (body, part) in [
+    for (body, expected) in [
         ("{nope", "json parse error: invalid character 'n' looking for beginning of object key string"),
         ("{\"metadata\":{\"name\":\"x\"}} x", "invalid character 'x' after top-level value"),
         ("{\"kind\":\"Secret\",\"apiVersion\":\"v1\",\"metadata\":{\"name\":\"x\"}}", "unknown conversion"),
@@ -26,7 +26,7 @@ async fn malformed_request_errors_match_upstream() {
     ] {
         let rejected = post(&[], body).await;
         assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"), "{body}: {}", rejected.text);
-        assert!(rejected.message().contains(part), "{body}: {}", rejected.text);
+        assert!(rejected.message().contains(expected), "{body}: {}", rejected.text);
     }
     let deep = format!("{{\"metadata\":{{\"name\":\"x\"}},\"x\":{}{}}}", "[".repeat(20_000), "]".repeat(20_000));
     assert!(post(&[], &deep).await.message().contains("exceeded max depth"));
@@ -37,8 +37,8 @@ async fn malformed_request_errors_match_upstream() {
     let warned = post(&[], "{\"metadata\":{\"name\":\"warned\"},\"y\":1}").await;
     assert_eq!(warned.headers["warning"], "299 - \"unknown field \\\"y\\\"\"");
 
-    let named = post(&[], "{\"metadata\":{\"name\":\"Bad_Name\"}}").await;
-    assert_eq!((named.status, named.reason().as_str()), (422, "Invalid"));
+    let bad_name = post(&[], "{\"metadata\":{\"name\":\"Bad_Name\"}}").await;
+    assert_eq!((bad_name.status, bad_name.reason().as_str()), (422, "Invalid"));
     assert_eq!(post(&[("content-type", "text/plain")], "{}").await.status, 415);
     assert_eq!(post(&[("accept", "text/plain")], "{}").await.status, 406);
     let yaml = post(&[("content-type", "application/yaml")], "metadata:\n  name: from-yaml\n").await;
@@ -70,18 +70,18 @@ async fn strict_errors_follow_document_order() {
     let maps = cluster.namespace("a").await;
     let text = r#"{"z":1,"metadata":{"y":1,"name":"x","b":{"n":1,"n":2}},"data":{"k":"1","k":"2"},"a":1}"#;
     let strict = cluster.send("POST", &format!("{maps}?fieldValidation=Strict"), &[], text).await;
-    let reported = "strict decoding error: unknown field \"z\", unknown field \"metadata.y\", unknown field \"metadata.b\", \
+    let expected = "strict decoding error: unknown field \"z\", unknown field \"metadata.y\", unknown field \"metadata.b\", \
                 duplicate field \"data.k\", unknown field \"a\"";
-    assert!(strict.message().ends_with(reported), "{}", strict.text);
+    assert!(strict.message().ends_with(expected), "{}", strict.text);
 
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let patch = r#"{"z":1,"metadata":{"y":1,"b":1},"a":1}"#;
     let merge = [("content-type", "application/merge-patch+json")];
     let strict = cluster.send("PATCH", &format!("{maps}/x?fieldValidation=Strict"), &merge, patch).await;
     // A patched object is encoded with sorted keys wherever the patch applied.
-    let reported = "strict decoding error: unknown field \"a\", unknown field \"metadata.b\", unknown field \"metadata.y\", \
+    let expected = "strict decoding error: unknown field \"a\", unknown field \"metadata.b\", unknown field \"metadata.y\", \
                 unknown field \"z\"";
-    assert!(strict.message().ends_with(reported), "{}", strict.text);
+    assert!(strict.message().ends_with(expected), "{}", strict.text);
 }
 
 /// Nothing is silently truncated. A value that nests too deeply to store is rejected, unless it is in a dropped field.
@@ -108,8 +108,8 @@ async fn rejects_objects_too_deep_to_store() {
         format!("{{\"op\":\"add\",\"path\":\"{path}\",\"value\":{}}}", nested(800))
     };
     let patch = format!("[{},{},{},{}]", add(0), add(1), add(2), add(3));
-    let form = [("content-type", "application/json-patch+json")];
-    let rejected = cluster.send("PATCH", &format!("{revisions}/kept"), &form, &patch).await;
+    let content_type = [("content-type", "application/json-patch+json")];
+    let rejected = cluster.send("PATCH", &format!("{revisions}/kept"), &content_type, &patch).await;
     assert_eq!(rejected.status, 422, "{}", rejected.text);
     assert_eq!(cluster.get("/livez/ping").await.status, 200);
 }
@@ -133,7 +133,7 @@ async fn expansion_bombs_are_harmless() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "m"}})).await;
-    let idle = cluster.peak_memory();
+    let baseline = cluster.peak_memory();
     let (json, yaml) = ("application/json", "application/yaml");
     let object = format!("{maps}/m");
 
@@ -141,7 +141,7 @@ async fn expansion_bombs_are_harmless() {
     for level in 1..10 {
         aliases += &format!("a{level}: &a{level} [{}]\n", vec![format!("*a{}", level - 1); 10].join(", "));
     }
-    let map = |length: usize| {
+    let config_map = |length: usize| {
         let empty = r#"{"metadata":{"name":"x"},"data":{"k":""}}"#;
         empty.replace("\"\"", &format!("\"{}\"", "x".repeat(length - empty.len())))
     };
@@ -150,7 +150,7 @@ async fn expansion_bombs_are_harmless() {
     let deep = format!(r#"{{"metadata":{{"name":"x"}},"data":{}}}"#, nested("{\"a\":", "}"));
     let invalid = b"metadata: {name: \xff}".to_vec();
     let unrecognized = "the object provided is unrecognized (must be of type ConfigMap): ";
-    for (method, path, form, body, status, reason, reported) in [
+    for (method, path, content_type, body, status, reason, expected) in [
         (
             "POST",
             &maps,
@@ -164,7 +164,7 @@ async fn expansion_bombs_are_harmless() {
             "POST",
             &maps,
             json,
-            map(3 << 20).into(),
+            config_map(3 << 20).into(),
             422,
             "Invalid",
             "ConfigMap \"x\" is invalid: []: Too long: may not be more than 1048576 bytes".into(),
@@ -173,7 +173,7 @@ async fn expansion_bombs_are_harmless() {
             "POST",
             &maps,
             json,
-            map((3 << 20) + 1).into(),
+            config_map((3 << 20) + 1).into(),
             413,
             "RequestEntityTooLarge",
             "Request entity too large: limit is 3145728".into(),
@@ -202,21 +202,22 @@ async fn expansion_bombs_are_harmless() {
         ("POST", &maps, yaml, invalid, 400, "BadRequest", format!("{unrecognized}yaml: invalid leading UTF-8 octet (")),
     ] {
         let started = Instant::now();
-        let rejected = cluster.send(method, path, &[("content-type", form)], body).await;
+        let rejected = cluster.send(method, path, &[("content-type", content_type)], body).await;
         let found = (rejected.status, rejected.reason(), rejected.message());
-        assert!((found.0, &*found.1) == (status, reason) && found.2.starts_with(&reported), "{reported}: {found:?}");
-        assert!(started.elapsed() < TIME_LIMIT, "{reported}: {:?}", started.elapsed());
+        assert!((found.0, &*found.1) == (status, reason) && found.2.starts_with(&expected), "{expected}: {found:?}");
+        assert!(started.elapsed() < TIME_LIMIT, "{expected}: {:?}", started.elapsed());
     }
     // Go's JSON decoder replaces invalid UTF-8.
-    let odd = cluster.send("POST", &maps, &[], b"{\"metadata\":{\"name\":\"odd\"},\"data\":{\"k\":\"a\xffb\"}}").await;
-    assert_eq!((odd.status, &odd.json()["data"]["k"]), (201, &json!("a\u{fffd}b")), "{}", odd.text);
+    let non_utf8 =
+        cluster.send("POST", &maps, &[], b"{\"metadata\":{\"name\":\"odd\"},\"data\":{\"k\":\"a\xffb\"}}").await;
+    assert_eq!((non_utf8.status, &non_utf8.json()["data"]["k"]), (201, &json!("a\u{fffd}b")), "{}", non_utf8.text);
     let peak = cluster.peak_memory();
-    assert!(peak < idle + MEMORY_LIMIT, "{idle} MiB became {peak} MiB");
+    assert!(peak < baseline + MEMORY_LIMIT_MIB, "peak memory grew from {baseline} MiB to {peak} MiB");
 }
 
 /// A long list cannot stall the server.
 #[tokio::test]
-async fn long_lists_are_judged_soon() {
+async fn long_lists_are_validated_quickly() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let pods = "/api/v1/namespaces/a/pods";
@@ -241,11 +242,11 @@ async fn long_lists_are_judged_soon() {
     let containers = list(&|n| format!(r#"{{"name":"c{n}","image":"i"}}"#));
     let metadata = |field: &str, list: &str| format!(r#"{{"metadata":{{"name":"p","{field}":{list}}}}}"#);
     let spec = |field: &str, list: &str| format!(r#"{{"metadata":{{"name":"q"}},"spec":{{"{field}":{list}}}}}"#);
-    let of_container = format!(r#"[{{"name":"c","image":"i","env":{variables}}}]"#);
-    for (what, body) in [
+    let container_with_env = format!(r#"[{{"name":"c","image":"i","env":{variables}}}]"#);
+    for (field, body) in [
         ("finalizers", metadata("finalizers", &finalizers)),
         ("owners", metadata("ownerReferences", &owners)),
-        ("environment", spec("containers", &of_container)),
+        ("environment", spec("containers", &container_with_env)),
         ("tolerations", spec("tolerations", &tolerations)),
         ("volumes", spec("volumes", &volumes)),
         ("containers", spec("containers", &containers)),
@@ -253,19 +254,19 @@ async fn long_lists_are_judged_soon() {
         let patch = "application/strategic-merge-patch+json";
         let apply = "application/apply-patch+yaml";
         let typed = body.replacen('{', r#"{"apiVersion":"v1","kind":"Pod","#, 1).replace("\"q\"", "\"p\"");
-        let requested = [
+        let requests = [
             ("POST", pods.to_owned(), "application/json", &body),
             ("PATCH", format!("{pods}/p"), patch, &typed),
             ("PATCH", format!("{pods}/p?fieldManager=m&force=true"), apply, &typed),
         ];
-        for (method, path, form, body) in requested {
+        for (method, path, content_type, body) in requests {
             let started = Instant::now();
-            let response = cluster.send(method, &path, &[("content-type", form)], body).await;
-            let took = started.elapsed();
+            let response = cluster.send(method, &path, &[("content-type", content_type)], body).await;
+            let elapsed = started.elapsed();
             let is_validated = matches!(response.status, 200 | 201 | 409 | 422) || response.text.contains("too large");
             assert!(
-                is_validated && took < TIME_LIMIT,
-                "{method} {form} of many {what}: {took:?} for {} {:.300}",
+                is_validated && elapsed < TIME_LIMIT,
+                "{method} {content_type} of many {field}: {elapsed:?} for {} {:.300}",
                 response.status,
                 response.text
             );
@@ -288,7 +289,7 @@ async fn oversized_headers_get_431_and_far_larger_ones_close_the_connection() {
 
 /// Any user may send this request.
 #[tokio::test]
-async fn countless_empty_items_are_not_defaulted() {
+async fn rejects_huge_lists_of_empty_items() {
     let cluster = Cluster::start().await;
     for item in [json!({}), json!(null)] {
         let review = json!({"metadata": {"ownerReferences": vec![item; 200_000]}});

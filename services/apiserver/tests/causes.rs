@@ -6,15 +6,15 @@ use trireme_proto::store::v1::Cause;
 
 use crate::harness::Cluster;
 
-const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-pub(crate) async fn cause(cluster: &Cluster, key: &str) -> Cause {
+pub(crate) async fn stored_cause(cluster: &Cluster, key: &str) -> Cause {
     let request = RangeRequest { key: key.to_owned().into(), ..RangeRequest::default() };
     cluster.store().await.range(request).await.unwrap().into_inner().kvs.remove(0).cause.unwrap_or_default()
 }
 
-pub(crate) fn trace(parent: &str) -> &str {
-    parent.split('-').nth(1).unwrap_or_default()
+pub(crate) fn trace_id(traceparent: &str) -> &str {
+    traceparent.split('-').nth(1).unwrap_or_default()
 }
 
 #[tokio::test]
@@ -22,62 +22,63 @@ async fn status_update_preserves_the_intent() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let services = "/api/v1/namespaces/a/services";
-    let headers = [("traceparent", TRACE)];
+    let headers = [("traceparent", TRACEPARENT)];
     let body =
         json!({"metadata": {"name": "s"}, "spec": {"type": "LoadBalancer", "ports": [{"port": 80}]}}).to_string();
     let created = cluster.send("POST", services, &headers, &body).await;
     assert_eq!(created.status, 201, "{}", created.text);
     // An administrator's trace is continued.
-    assert_eq!(trace(created.headers["traceparent"].to_str().unwrap()), trace(TRACE));
-    let first = cause(&cluster, "/registry/services/specs/a/s").await;
-    assert_eq!((trace(&first.cause), trace(&first.intent)), (trace(TRACE), trace(TRACE)));
+    assert_eq!(trace_id(created.headers["traceparent"].to_str().unwrap()), trace_id(TRACEPARENT));
+    let first = stored_cause(&cluster, "/registry/services/specs/a/s").await;
+    assert_eq!((trace_id(&first.cause), trace_id(&first.intent)), (trace_id(TRACEPARENT), trace_id(TRACEPARENT)));
 
     let status = json!({"status": {"loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]}}});
     let changed = cluster.merge(&format!("{services}/s/status"), &status).await;
     assert_eq!(changed.status, 200, "{}", changed.text);
-    let second = cause(&cluster, "/registry/services/specs/a/s").await;
-    assert_ne!(trace(&second.cause), trace(TRACE));
+    let second = stored_cause(&cluster, "/registry/services/specs/a/s").await;
+    assert_ne!(trace_id(&second.cause), trace_id(TRACEPARENT));
     assert_eq!(second.intent, first.intent);
 
     cluster.merge(&format!("{services}/s"), &json!({"metadata": {"labels": {"a": "b"}}})).await;
-    let third = cause(&cluster, "/registry/services/specs/a/s").await;
+    let third = stored_cause(&cluster, "/registry/services/specs/a/s").await;
     assert_ne!(third.intent, first.intent);
 }
 
 #[tokio::test]
-async fn the_requests_of_one_kubectl_command_share_a_trace() {
+async fn kubectl_session_shares_a_trace() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let session = [("kubectl-session", "8f0c2f0c-0000-4000-8000-000000000001")];
-    let one = cluster.send("GET", &maps, &session, "").await;
-    let two = cluster.send("POST", &maps, &session, "{\"metadata\":{\"name\":\"x\"}}").await;
-    let ids: Vec<String> = [&one, &two].map(|a| trace(a.headers["traceparent"].to_str().unwrap()).to_owned()).into();
+    let list = cluster.send("GET", &maps, &session, "").await;
+    let create = cluster.send("POST", &maps, &session, "{\"metadata\":{\"name\":\"x\"}}").await;
+    let ids: Vec<String> =
+        [&list, &create].map(|response| trace_id(response.headers["traceparent"].to_str().unwrap()).to_owned()).into();
     assert_eq!(ids[0], ids[1]);
-    assert_ne!(one.headers["traceparent"], two.headers["traceparent"]);
+    assert_ne!(list.headers["traceparent"], create.headers["traceparent"]);
     let other = cluster.send("GET", &maps, &[("kubectl-session", "another")], "").await;
-    assert_ne!(trace(other.headers["traceparent"].to_str().unwrap()), ids[0]);
+    assert_ne!(trace_id(other.headers["traceparent"].to_str().unwrap()), ids[0]);
 }
 
 #[tokio::test]
-async fn neither_heartbeats_nor_most_reads_are_traced() {
+async fn heartbeats_and_most_reads_are_not_traced() {
     let cluster = Cluster::start().await;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
     let created = cluster.post(leases, &json!({"metadata": {"name": "l"}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
     assert!(!created.headers.contains_key("traceparent"));
-    let untraced = cause(&cluster, "/registry/leases/kube-system/l").await;
+    let untraced = stored_cause(&cluster, "/registry/leases/kube-system/l").await;
     assert_eq!(Cause { cause_unix_nanos: 0, ..untraced }, Cause::default());
 
     let read = async |headers: &[(&str, &str)]| {
         let response = cluster.send("GET", "/api/v1/namespaces", headers, "").await;
-        response.headers.get("traceparent").map(|own| trace(own.to_str().unwrap()).to_owned())
+        response.headers.get("traceparent").map(|header| trace_id(header.to_str().unwrap()).to_owned())
     };
     let mut traced = 0;
     for _ in 0..30 {
         traced += usize::from(read(&[]).await.is_some());
     }
-    // One in a hundred is sampled, so ten of these practically never are.
+    // One read in a hundred is sampled, so ten out of thirty is practically impossible.
     assert!(traced < 10, "{traced}");
     // A request that belongs to a sampled trace is always traced.
-    assert_eq!(read(&[("traceparent", TRACE)]).await.as_deref(), Some(trace(TRACE)));
+    assert_eq!(read(&[("traceparent", TRACEPARENT)]).await.as_deref(), Some(trace_id(TRACEPARENT)));
 }

@@ -8,35 +8,36 @@ use crate::harness::Cluster;
 async fn finalizer_blocks_deletion_until_removed() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let x = format!("{maps}/x");
+    let path = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x", "finalizers": ["example.com/f"]}})).await;
-    let by_hand = cluster.merge(&x, &json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}})).await;
-    assert!(by_hand.message().ends_with("field is immutable"), "{}", by_hand.text);
-    let marked = cluster.delete(&x).await;
-    assert_eq!(marked.status, 200);
-    assert!(marked.json()["metadata"]["deletionTimestamp"].is_string(), "{}", marked.text);
-    assert_eq!(cluster.get(&x).await.status, 200);
-    let more = cluster.merge(&x, &json!({"metadata": {"finalizers": ["example.com/f", "example.com/g"]}})).await;
-    assert_eq!(more.status, 422, "{}", more.text);
-    assert_eq!(cluster.merge(&x, &json!({"metadata": {"finalizers": null}})).await.status, 200);
-    assert_eq!(cluster.get(&x).await.status, 404);
+    let patched = cluster.merge(&path, &json!({"metadata": {"deletionTimestamp": "2020-01-01T00:00:00Z"}})).await;
+    assert!(patched.message().ends_with("field is immutable"), "{}", patched.text);
+    let terminating = cluster.delete(&path).await;
+    assert_eq!(terminating.status, 200);
+    assert!(terminating.json()["metadata"]["deletionTimestamp"].is_string(), "{}", terminating.text);
+    assert_eq!(cluster.get(&path).await.status, 200);
+    let added_finalizer =
+        cluster.merge(&path, &json!({"metadata": {"finalizers": ["example.com/f", "example.com/g"]}})).await;
+    assert_eq!(added_finalizer.status, 422, "{}", added_finalizer.text);
+    assert_eq!(cluster.merge(&path, &json!({"metadata": {"finalizers": null}})).await.status, 200);
+    assert_eq!(cluster.get(&path).await.status, 404);
 }
 
 #[tokio::test]
-async fn preconditions_and_propagation_hold() {
+async fn honors_preconditions_and_propagation_policy() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let x = format!("{maps}/x");
+    let path = format!("{maps}/x");
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
-    let wrong = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
-    let rejected = cluster.send("DELETE", &x, &[], &wrong.to_string()).await;
+    let wrong_uid = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
+    let rejected = cluster.send("DELETE", &path, &[], &wrong_uid.to_string()).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (409, "Conflict"));
     for query in ["uid=other", "resourceVersion=1"] {
-        assert_eq!(cluster.delete(&format!("{x}?{query}")).await.status, 409, "{query}");
+        assert_eq!(cluster.delete(&format!("{path}?{query}")).await.status, 409, "{query}");
     }
-    let orphaned = cluster.delete(&format!("{x}?propagationPolicy=Orphan")).await;
+    let orphaned = cluster.delete(&format!("{path}?propagationPolicy=Orphan")).await;
     assert_eq!(orphaned.json()["metadata"]["finalizers"], json!(["orphan"]));
-    assert_eq!(cluster.delete(&format!("{x}?propagationPolicy=Frob")).await.status, 422);
+    assert_eq!(cluster.delete(&format!("{path}?propagationPolicy=Frob")).await.status, 422);
 }
 
 #[tokio::test]
@@ -49,23 +50,23 @@ async fn scheduled_pod_gets_a_grace_period() {
         json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}], "nodeName": "n1"}});
     let created = cluster.post(pods, &pod).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    let p = format!("{pods}/p");
-    let marked = cluster.delete(&p).await;
-    assert_eq!(marked.json()["metadata"]["deletionGracePeriodSeconds"], 30, "{}", marked.text);
+    let path = format!("{pods}/p");
+    let terminating = cluster.delete(&path).await;
+    assert_eq!(terminating.json()["metadata"]["deletionGracePeriodSeconds"], 30, "{}", terminating.text);
     // The grace period can only be shortened.
-    let again = cluster.delete(&format!("{p}?gracePeriodSeconds=60")).await;
+    let again = cluster.delete(&format!("{path}?gracePeriodSeconds=60")).await;
     assert_eq!(again.json()["metadata"]["deletionGracePeriodSeconds"], 30);
-    assert_eq!(cluster.get(&p).await.status, 200);
-    assert_eq!(cluster.delete(&format!("{p}?gracePeriodSeconds=0")).await.status, 200);
-    assert_eq!(cluster.get(&p).await.status, 404);
+    assert_eq!(cluster.get(&path).await.status, 200);
+    assert_eq!(cluster.delete(&format!("{path}?gracePeriodSeconds=0")).await.status, 200);
+    assert_eq!(cluster.get(&path).await.status, 404);
 }
 
 #[tokio::test]
 async fn namespace_is_removed_after_its_finalizers() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let marked = cluster.delete("/api/v1/namespaces/a").await;
-    assert_eq!(marked.json()["status"]["phase"], "Terminating", "{}", marked.text);
+    let terminating = cluster.delete("/api/v1/namespaces/a").await;
+    assert_eq!(terminating.json()["status"]["phase"], "Terminating", "{}", terminating.text);
     let rejected = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     assert_eq!(rejected.status, 403, "{}", rejected.text);
     let mut namespace = cluster.get("/api/v1/namespaces/a").await.json();
@@ -83,9 +84,9 @@ async fn delete_collection_honors_selectors() {
     }
     let deleted = cluster.delete(&format!("{maps}?labelSelector=tier%3Dfront")).await;
     assert_eq!(deleted.json()["items"].as_array().unwrap().len(), 2, "{}", deleted.text);
-    let left = cluster.get(&format!("{maps}?labelSelector=tier")).await.json();
-    assert_eq!(left["items"][0]["metadata"]["name"], "y");
-    assert_eq!(left["items"].as_array().unwrap().len(), 1);
+    let remaining = cluster.get(&format!("{maps}?labelSelector=tier")).await.json();
+    assert_eq!(remaining["items"][0]["metadata"]["name"], "y");
+    assert_eq!(remaining["items"].as_array().unwrap().len(), 1);
 }
 
 #[tokio::test]
@@ -98,17 +99,17 @@ async fn delete_collection_runs_concurrently() {
         assert_eq!(cluster.post(&maps, &json!({"metadata": metadata})).await.status, 201);
     }
     // The response is the error of the object that cannot be deleted.
-    let wrong = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
-    let rejected = cluster.send("DELETE", &maps, &[], &wrong.to_string()).await;
+    let wrong_uid = json!({"kind": "DeleteOptions", "apiVersion": "v1", "preconditions": {"uid": "other"}});
+    let rejected = cluster.send("DELETE", &maps, &[], &wrong_uid.to_string()).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (409, "Conflict"), "{}", rejected.text);
     assert_eq!(cluster.get(&maps).await.json()["items"].as_array().unwrap().len(), 40);
 
     let deleted = cluster.delete(&maps).await;
     assert_eq!((deleted.status, deleted.json()["items"].as_array().unwrap().len()), (200, 40), "{}", deleted.text);
-    let left = cluster.get(&maps).await.json();
-    let names: Vec<_> = left["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
+    let remaining = cluster.get(&maps).await.json();
+    let names: Vec<_> = remaining["items"].as_array().unwrap().iter().map(|item| &item["metadata"]["name"]).collect();
     assert_eq!(names, ["m7"]);
-    assert!(left["items"][0]["metadata"]["deletionTimestamp"].is_string());
+    assert!(remaining["items"][0]["metadata"]["deletionTimestamp"].is_string());
 }
 
 #[tokio::test]

@@ -6,7 +6,7 @@ use crate::guards::grant;
 use crate::harness::{Cluster, TestResponse};
 
 const CLAIMS: &str = "/apis/resource.k8s.io/v1/namespaces/a/resourceclaims";
-const NO_ADMIN: &str = "adminAccess: Forbidden: admin access to devices requires the \
+const ADMIN_ACCESS_FORBIDDEN: &str = "adminAccess: Forbidden: admin access to devices requires the \
                         `resource.kubernetes.io/admin-access: true` label on the containing namespace";
 
 fn claim(admin: bool) -> Value {
@@ -14,7 +14,7 @@ fn claim(admin: bool) -> Value {
     json!({"metadata": {"name": "x"}, "spec": {"devices": {"requests": [request]}}})
 }
 
-fn allocated(admin: bool) -> Value {
+fn allocated_status(admin: bool) -> Value {
     let result = json!({"request": "r", "driver": "d.example.com", "pool": "p", "device": "d", "adminAccess": admin});
     let terms = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": ["n"]}]}]);
     json!({"allocation": {"devices": {"results": [result]}, "nodeSelector": {"nodeSelectorTerms": terms}}})
@@ -26,10 +26,10 @@ fn assert_rejected(response: &TestResponse, reason: &str) {
 }
 
 #[tokio::test]
-async fn admin_access_is_for_labelled_namespaces() {
+async fn admin_access_requires_a_labeled_namespace() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    let reason = format!("invalid: spec.devices.requests[0].{NO_ADMIN}");
+    let reason = format!("invalid: spec.devices.requests[0].{ADMIN_ACCESS_FORBIDDEN}");
     assert_rejected(&cluster.post(CLAIMS, &claim(true)).await, &reason);
     let template = json!({"metadata": {"name": "x"}, "spec": {"spec": claim(true)["spec"]}});
     assert_rejected(
@@ -42,7 +42,7 @@ async fn admin_access_is_for_labelled_namespaces() {
 }
 
 #[tokio::test]
-async fn status_parts_need_separate_permissions() {
+async fn status_fields_need_separate_permissions() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     assert_eq!(cluster.post(CLAIMS, &claim(false)).await.status, 201);
@@ -60,10 +60,13 @@ async fn status_parts_need_separate_permissions() {
     };
     allow("a", "patch", "*").await;
     let reason = r#"requires resource="resourceclaims/binding", verb="patch" permission: resourceclaims.resource.k8s.io is forbidden"#;
-    assert_rejected(&patch("n", allocated(false)).await, reason);
+    assert_rejected(&patch("n", allocated_status(false)).await, reason);
     allow("", "patch", "resourceclaims/binding").await;
-    assert_rejected(&patch("n", allocated(true)).await, &format!("status.allocation.devices.results[0].{NO_ADMIN}"));
-    assert_eq!(patch("n", allocated(false)).await.status, 200);
+    assert_rejected(
+        &patch("n", allocated_status(true)).await,
+        &format!("status.allocation.devices.results[0].{ADMIN_ACCESS_FORBIDDEN}"),
+    );
+    assert_eq!(patch("n", allocated_status(false)).await.status, 200);
 
     let devices = || json!({"devices": [{"driver": "d.example.com", "pool": "p", "device": "d"}]});
     assert_rejected(&patch("n", devices()).await, r#"verb="[associated-node:patch arbitrary-node:patch]" permission"#);

@@ -7,12 +7,12 @@ use serde_json::{Value, json};
 use tonic::Code;
 use trireme_machinery::shard::{self, Range};
 use trireme_proto::resources::v1::watch_event::Type;
-use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as Ask};
+use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request as WatchCommand};
 use trireme_proto::resources::v1::{Fence, Request, WatchEvent, WatchRequest};
 
 use crate::harness::{Cluster, TIMEOUT};
 
-fn maps(verb: &str, name: &str) -> Request {
+fn config_map_request(verb: &str, name: &str) -> Request {
     Request {
         verb: verb.to_owned(),
         version: "v1".to_owned(),
@@ -24,7 +24,7 @@ fn maps(verb: &str, name: &str) -> Request {
 }
 
 /// Converts an object from the REST endpoint to the form that gRPC returns.
-fn unmanaged(mut object: Value) -> Value {
+fn without_managed_fields(mut object: Value) -> Value {
     assert!(object["metadata"].as_object_mut().unwrap().remove("managedFields").is_some());
     object
 }
@@ -35,24 +35,24 @@ async fn rest_and_grpc_serve_the_same_objects() {
     let path = cluster.namespace("a").await;
     let mut grpc = cluster.grpc_client("user-root").await;
     let body = json!({"metadata": {"name": "x"}, "data": {"k": "1"}}).to_string().into();
-    let created = grpc.r#do(Request { body, ..maps("create", "") }).await.unwrap().into_inner();
+    let created = grpc.r#do(Request { body, ..config_map_request("create", "") }).await.unwrap().into_inner();
     assert_eq!(created.code, 201);
     let object: Value = serde_json::from_slice(&created.body).unwrap();
     assert_eq!(object["metadata"]["resourceVersion"], created.revision.to_string());
-    assert_eq!(unmanaged(cluster.get(&format!("{path}/x")).await.json()), object);
+    assert_eq!(without_managed_fields(cluster.get(&format!("{path}/x")).await.json()), object);
     assert!(created.cause.unwrap().intent.starts_with("00-"));
 
-    let list = grpc.list(maps("list", "")).await.unwrap().into_inner().next().await.unwrap().unwrap();
+    let list = grpc.list(config_map_request("list", "")).await.unwrap().into_inner().next().await.unwrap().unwrap();
     assert!(list.last && list.revision >= created.revision);
     assert!(list.items.iter().any(|item| item.object == created.body));
 
-    let missing = grpc.r#do(maps("get", "nope")).await.unwrap_err();
+    let missing = grpc.r#do(config_map_request("get", "nope")).await.unwrap_err();
     assert_eq!(missing.code(), Code::NotFound);
     let status: Value = serde_json::from_slice(missing.details()).unwrap();
     assert_eq!(status["message"], "configmaps \"nope\" not found");
 
-    let gone = grpc.r#do(maps("delete", "x")).await.unwrap().into_inner();
-    assert!(gone.revision > created.revision);
+    let deleted = grpc.r#do(config_map_request("delete", "x")).await.unwrap().into_inner();
+    assert!(deleted.revision > created.revision);
 }
 
 #[tokio::test]
@@ -69,9 +69,14 @@ async fn only_large_writes_leave_the_io_threads() {
 
     // This is also more than a gRPC caller may send without credentials.
     let body = object("large", 500_000).to_string().into();
-    let created = cluster.grpc_client("user-root").await.r#do(Request { body, ..maps("create", "") }).await.unwrap();
+    let created = cluster
+        .grpc_client("user-root")
+        .await
+        .r#do(Request { body, ..config_map_request("create", "") })
+        .await
+        .unwrap();
     assert_eq!(created.into_inner().code, 201);
-    // The size of a patch's target is taken from the cache, which a watch shows to have it.
+    // The size of a patch's target comes from the cache, so watch until the cache has the object.
     cluster.watch(&format!("{path}?watch=1&fieldSelector=metadata.name%3Dlarge")).await.next().await.unwrap();
     let patched = cluster.merge(&format!("{path}/large"), &json!({"data": {"l": "1"}})).await;
     assert_eq!(patched.json()["data"]["l"], "1");
@@ -87,13 +92,13 @@ async fn managed_fields_are_omitted_but_preserved() {
     cluster.post(&format!("{path}?fieldManager=first"), &map).await;
     let mut grpc = cluster.grpc_client("user-root").await;
     let mut object: Value =
-        serde_json::from_slice(&grpc.r#do(maps("get", "x")).await.unwrap().into_inner().body).unwrap();
+        serde_json::from_slice(&grpc.r#do(config_map_request("get", "x")).await.unwrap().into_inner().body).unwrap();
     assert!(object["metadata"].get("managedFields").is_none());
     object["data"]["taken"] = json!("2");
     let (options, body) = (json!({"fieldManager": "second"}).to_string().into(), object.to_string().into());
-    grpc.r#do(Request { options, body, ..maps("update", "x") }).await.unwrap();
-    let managers = cluster.get(&format!("{path}/x")).await.json()["metadata"]["managedFields"].clone();
-    let owned = |at: usize| (managers[at]["manager"].clone(), managers[at]["fieldsV1"]["f:data"].clone());
+    grpc.r#do(Request { options, body, ..config_map_request("update", "x") }).await.unwrap();
+    let managed_fields = cluster.get(&format!("{path}/x")).await.json()["metadata"]["managedFields"].clone();
+    let owned = |at: usize| (managed_fields[at]["manager"].clone(), managed_fields[at]["fieldsV1"]["f:data"].clone());
     assert_eq!(owned(0), (json!("first"), json!({".": {}, "f:kept": {}})));
     assert_eq!(owned(1), (json!("second"), json!({"f:taken": {}})));
 }
@@ -103,7 +108,7 @@ async fn client_certificate_authenticates_and_rbac_applies() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let mut grpc = cluster.grpc_client("user-alice").await;
-    let rejected = grpc.r#do(maps("get", "x")).await.unwrap_err();
+    let rejected = grpc.r#do(config_map_request("get", "x")).await.unwrap_err();
     assert_eq!(rejected.code(), Code::PermissionDenied);
     assert!(rejected.message().contains("User \"alice\" cannot get resource \"configmaps\""), "{rejected}");
 }
@@ -115,15 +120,16 @@ async fn many_selections_share_a_stream() {
     let mut grpc = cluster.grpc_client("user-root").await;
     let (mut requests, outgoing) = futures::channel::mpsc::channel(16);
     let mut events = grpc.watch(outgoing).await.unwrap().into_inner();
-    let mut request = async |request: Ask| requests.send(WatchRequest { request: Some(request) }).await.unwrap();
+    let mut request =
+        async |request: WatchCommand| requests.send(WatchRequest { request: Some(request) }).await.unwrap();
     let select = |id: u64, selector: &str| {
         let options = json!({"labelSelector": selector}).to_string().into();
-        Ask::Open(Open { id, selection: Some(Request { options, ..maps("watch", "") }) })
+        WatchCommand::Open(Open { id, selection: Some(Request { options, ..config_map_request("watch", "") }) })
     };
     request(select(1, "tier=front")).await;
     request(select(2, "tier=back")).await;
-    request(Ask::Progress(Progress { id: 1 })).await;
-    request(Ask::Progress(Progress { id: 2 })).await;
+    request(WatchCommand::Progress(Progress { id: 1 })).await;
+    request(WatchCommand::Progress(Progress { id: 2 })).await;
     let mut next =
         async || -> WatchEvent { tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap() };
     let mut ready = vec![next().await, next().await];
@@ -134,15 +140,15 @@ async fn many_selections_share_a_stream() {
     let event = next().await;
     assert_eq!((event.id, event.r#type()), (2, Type::Added));
     assert_eq!(event.revision.to_string(), created.version());
-    assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap(), unmanaged(created.json()));
+    assert_eq!(serde_json::from_slice::<Value>(&event.object).unwrap(), without_managed_fields(created.json()));
     // The cause is the request that wrote it.
     let trace = created.headers["traceparent"].to_str().unwrap().to_owned();
     assert_eq!(event.cause.unwrap().cause, trace);
 
-    request(Ask::Close(Close { id: 2 })).await;
+    request(WatchCommand::Close(Close { id: 2 })).await;
     assert_eq!(next().await.r#type(), Type::Closed);
     cluster.post(&path, &json!({"metadata": {"name": "y", "labels": {"tier": "back"}}})).await;
-    request(Ask::Progress(Progress { id: 1 })).await;
+    request(WatchCommand::Progress(Progress { id: 1 })).await;
     let event = next().await;
     assert_eq!((event.id, event.r#type()), (1, Type::Progress));
 }
@@ -152,20 +158,20 @@ async fn rejects_a_writer_that_lost_its_shard_lease() {
     let cluster = Cluster::start().await;
     let path = cluster.namespace("a").await;
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
-    let claim = cluster.post(leases, &json!({"metadata": {"name": "claim-0"}, "spec": {"holderIdentity": "w1"}})).await;
-    assert_eq!(claim.status, 201, "{}", claim.text);
-    let epoch: i64 = claim.version().parse().unwrap();
+    let lease = cluster.post(leases, &json!({"metadata": {"name": "claim-0"}, "spec": {"holderIdentity": "w1"}})).await;
+    assert_eq!(lease.status, 201, "{}", lease.text);
+    let epoch: i64 = lease.version().parse().unwrap();
     let mut grpc = cluster.grpc_client("user-root").await;
-    let write = |name: &str, claim: &str, epoch: i64| Request {
+    let write = |name: &str, lease_name: &str, epoch: i64| Request {
         body: json!({"metadata": {"name": name}}).to_string().into(),
         fence: Some(Fence {
             controller: "c".to_owned(),
             key: "a/x".to_owned(),
             shard: 0,
             epoch,
-            claim: claim.to_owned(),
+            claim: lease_name.to_owned(),
         }),
-        ..maps("create", "")
+        ..config_map_request("create", "")
     };
     grpc.r#do(write("one", "claim-0", epoch)).await.unwrap();
     // A shard lease that is required to be absent, and is.
@@ -189,44 +195,46 @@ async fn shard_lease_covers_only_its_shard() {
     cluster.namespace("a").await;
     // Two shards, one of which contains the namespace.
     let halves = [Range::of(0, 2).unwrap(), Range::of(1, 2).unwrap()];
-    let (own, other) = if halves[0].holds("a") { (halves[0], halves[1]) } else { (halves[1], halves[0]) };
-    let elsewhere = (0..).map(|n| format!("b{n}")).find(|name| other.holds(name)).unwrap();
+    let (own_range, other_range) =
+        if halves[0].contains_key("a") { (halves[0], halves[1]) } else { (halves[1], halves[0]) };
+    let other_namespace = (0..).map(|n| format!("b{n}")).find(|name| other_range.contains_key(name)).unwrap();
     let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
     let mut epochs = Vec::new();
-    for (name, keys) in [("own", own), ("other", other)] {
+    for (name, keys) in [("own", own_range), ("other", other_range)] {
         let annotations = json!({"trireme.dev/selector": keys.to_string()});
         let metadata = json!({"name": name, "annotations": annotations});
-        let record = cluster.post(leases, &json!({"metadata": metadata, "spec": {"holderIdentity": "w1"}})).await;
-        assert_eq!(record.status, 201, "{}", record.text);
-        epochs.push(record.version().parse::<i64>().unwrap());
+        let lease = cluster.post(leases, &json!({"metadata": metadata, "spec": {"holderIdentity": "w1"}})).await;
+        assert_eq!(lease.status, 201, "{}", lease.text);
+        epochs.push(lease.version().parse::<i64>().unwrap());
     }
     let mut grpc = cluster.grpc_client("user-root").await;
-    let fence = |claim: usize, key: &str| Fence {
+    let fence = |index: usize, key: &str| Fence {
         controller: "c".to_owned(),
         key: key.to_owned(),
-        shard: claim as u32,
-        epoch: epochs[claim],
-        claim: ["own", "other"][claim].to_owned(),
+        shard: index as u32,
+        epoch: epochs[index],
+        claim: ["own", "other"][index].to_owned(),
     };
     let write = |name: &str, fence: Fence| Request {
         body: json!({"metadata": {"name": name}}).to_string().into(),
         fence: Some(fence),
-        ..maps("create", "")
+        ..config_map_request("create", "")
     };
     grpc.r#do(write("x", fence(0, "a/x"))).await.unwrap();
     // Neither the reconciled object nor the written one may be in another shard.
-    for wrong in
-        [write("y", fence(1, "a/y")), write("y", fence(0, &format!("{elsewhere}/y"))), write("y", fence(1, "y"))]
+    for request in
+        [write("y", fence(1, "a/y")), write("y", fence(0, &format!("{other_namespace}/y"))), write("y", fence(1, "y"))]
     {
-        let rejected = grpc.r#do(wrong).await.unwrap_err();
+        let rejected = grpc.r#do(request).await.unwrap_err();
         assert_eq!(rejected.code(), Code::Aborted, "{rejected}");
         let status: Value = serde_json::from_slice(rejected.details()).unwrap();
         assert_eq!((status["code"].as_i64(), status["reason"].as_str()), (Some(409), Some("Conflict")));
         assert_eq!(status["details"]["causes"][0]["reason"], "ClaimLost", "{status}");
     }
-    let deleted = grpc.r#do(Request { fence: Some(fence(1, "x")), ..maps("delete", "x") }).await.unwrap_err();
+    let deleted =
+        grpc.r#do(Request { fence: Some(fence(1, "x")), ..config_map_request("delete", "x") }).await.unwrap_err();
     assert_eq!(deleted.code(), Code::Aborted);
-    grpc.r#do(Request { fence: Some(fence(0, "a/x")), ..maps("delete", "x") }).await.unwrap();
+    grpc.r#do(Request { fence: Some(fence(0, "a/x")), ..config_map_request("delete", "x") }).await.unwrap();
     // A cluster-scoped object's shard depends on its uid, which is unknown before creation. A Namespace is sharded by
     // its name.
     let cluster_scoped = |resource: &str, name: &str| Request {
@@ -235,7 +243,7 @@ async fn shard_lease_covers_only_its_shard() {
         ..write(name, fence(1, name))
     };
     assert_eq!(grpc.r#do(cluster_scoped("nodes", "n")).await.unwrap_err().code(), Code::Aborted);
-    grpc.r#do(cluster_scoped("namespaces", &elsewhere)).await.unwrap();
+    grpc.r#do(cluster_scoped("namespaces", &other_namespace)).await.unwrap();
 }
 
 #[tokio::test]
@@ -243,11 +251,11 @@ async fn each_key_of_a_split_shard_has_one_lease() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let mut grpc = cluster.grpc_client("user-root").await;
-    let own = shard::part("a", "x").unwrap();
+    let own_part = shard::part("a", "x").unwrap();
     let cases = [
-        ("own-part", Some(own), "a/x", true),
-        ("other-part", Some((own + 1) % shard::PARTS), "a/x", false),
-        ("part-for-namespace", Some(own), "a", false),
+        ("own-part", Some(own_part), "a/x", true),
+        ("other-part", Some((own_part + 1) % shard::PARTS), "a/x", false),
+        ("part-for-namespace", Some(own_part), "a", false),
         ("shard", None, "a/x", false),
         ("shard-for-namespace", None, "a", true),
     ];
@@ -261,7 +269,7 @@ async fn each_key_of_a_split_shard_has_one_lease() {
         let epoch = lease.version().parse().unwrap();
         let fence = Fence { controller: "c".to_owned(), key: key.to_owned(), shard: 0, epoch, claim: name.to_owned() };
         let body = json!({"metadata": {"name": name}}).to_string().into();
-        let written = grpc.r#do(Request { body, fence: Some(fence), ..maps("create", "") }).await;
+        let written = grpc.r#do(Request { body, fence: Some(fence), ..config_map_request("create", "") }).await;
         assert_eq!(written.err().map(|error| error.code()), (!is_accepted).then_some(Code::Aborted), "{name}");
     }
 }
@@ -269,10 +277,13 @@ async fn each_key_of_a_split_shard_has_one_lease() {
 #[tokio::test]
 async fn rejects_oversized_selections() {
     let cluster = Cluster::start().await;
-    let selections =
-        [Request { body: vec![0; 3 << 20].into(), ..maps("watch", "") }, maps("watch", &"x".repeat(1 << 20))];
-    let requests =
-        selections.map(|one| WatchRequest { request: Some(Ask::Open(Open { id: 1, selection: Some(one) })) });
+    let selections = [
+        Request { body: vec![0; 3 << 20].into(), ..config_map_request("watch", "") },
+        config_map_request("watch", &"x".repeat(1 << 20)),
+    ];
+    let requests = selections.map(|selection| WatchRequest {
+        request: Some(WatchCommand::Open(Open { id: 1, selection: Some(selection) })),
+    });
     let requests = futures::stream::iter(requests).chain(futures::stream::pending());
     let mut events = cluster.grpc_client("user-root").await.watch(requests).await.unwrap().into_inner();
     for _ in 0..2 {

@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::{Value, json};
-use trireme_pki::{AuthorityName, Identity, Pki};
+use trireme_pki::{CaName, Identity, Pki};
 use trireme_proto::resources::v1::Request;
 use trireme_testkit::poll;
 
@@ -10,14 +10,14 @@ use crate::harness::{Cluster, TIMEOUT, TestResponse};
 
 const LEASE: &str = "/apis/coordination.k8s.io/v1/namespaces/a/leases/l";
 
-/// Retries until the response is as wanted, because authorization and admission see changes with a short delay.
-pub(crate) async fn until(
-    what: &str,
+/// Retries until the response is as expected, because authorization and admission see changes with a short delay.
+pub(crate) async fn retry_until(
+    description: &str,
     request: impl AsyncFn() -> TestResponse,
-    wanted: impl Fn(&TestResponse) -> bool,
+    is_expected: impl Fn(&TestResponse) -> bool,
 ) -> TestResponse {
-    let poll = async || Some(request().await).filter(|response| wanted(response));
-    match poll::found(what, TIMEOUT, poll).await {
+    let poll = async || Some(request().await).filter(|response| is_expected(response));
+    match poll::found(description, TIMEOUT, poll).await {
         Ok(response) => response,
         Err(error) => panic!("{error}: {:?}", request().await),
     }
@@ -44,7 +44,7 @@ pub(crate) async fn grant(cluster: &Cluster, namespace: &str, rule: Value) {
 }
 
 /// Grants alice these verbs on Leases.
-async fn allow(cluster: &Cluster, verbs: &Value) {
+async fn allow_leases(cluster: &Cluster, verbs: &Value) {
     let rbac = "/apis/rbac.authorization.k8s.io/v1/namespaces/a";
     let rule = json!({"apiGroups": ["coordination.k8s.io"], "resources": ["leases"], "verbs": verbs});
     cluster.delete(&format!("{rbac}/roles/r")).await;
@@ -62,27 +62,27 @@ async fn allow(cluster: &Cluster, verbs: &Value) {
 async fn create_on_update_requires_create_permission() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    allow(&cluster, &json!(["update", "patch"])).await;
+    allow_leases(&cluster, &json!(["update", "patch"])).await;
     let alice = [("impersonate-user", "alice")];
     let lease = json!({"metadata": {"name": "l", "namespace": "a"}, "spec": {"holderIdentity": "me"}}).to_string();
     let cannot_update =
         |response: &TestResponse| response.status == 403 && response.message().contains("cannot update");
     let put = async || cluster.send("PUT", LEASE, &alice, &lease).await;
-    let rejected = until("may update", put, |response| !cannot_update(response)).await;
+    let rejected = retry_until("permission to update", put, |response| !cannot_update(response)).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (403, "Forbidden"), "{}", rejected.text);
     let reason = "leases.coordination.k8s.io \"l\" is forbidden: User \"alice\" cannot create resource \"leases\" in API group \
                \"coordination.k8s.io\" in the namespace \"a\"";
     assert_eq!(rejected.message(), reason);
     assert_eq!(cluster.get(LEASE).await.status, 404);
 
-    allow(&cluster, &json!(["update", "create"])).await;
-    until("may create", put, |response| response.status == 201).await;
+    allow_leases(&cluster, &json!(["update", "create"])).await;
+    retry_until("permission to create", put, |response| response.status == 201).await;
     // Changing an existing object requires no extra permission.
-    allow(&cluster, &json!(["patch"])).await;
+    allow_leases(&cluster, &json!(["patch"])).await;
     let headers = [alice[0], ("content-type", "application/merge-patch+json")];
     let patch = json!({"spec": {"holderIdentity": "you"}}).to_string();
-    let changed = async || cluster.send("PATCH", LEASE, &headers, &patch).await;
-    until("may patch", changed, |response| response.status != 403).await;
+    let send_patch = async || cluster.send("PATCH", LEASE, &headers, &patch).await;
+    retry_until("permission to patch", send_patch, |response| response.status != 403).await;
     assert_eq!(cluster.get(LEASE).await.json()["spec"]["holderIdentity"], "you");
 }
 
@@ -96,13 +96,13 @@ async fn patch_does_not_create() {
     assert_eq!(missing.message(), "leases.coordination.k8s.io \"l\" not found");
 }
 
-/// A running Pod.
-async fn pod(cluster: &Cluster, ip: &str) -> Value {
+/// Creates a running Pod.
+async fn create_running_pod(cluster: &Cluster, ip: &str) -> Value {
     let account = json!({"metadata": {"name": "default"}});
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &account).await;
     let spec = json!({"nodeName": "n", "containers": [{"name": "c", "image": "i"}]});
-    let created = json!({"metadata": {"name": "p", "labels": {"app": "p"}}, "spec": spec});
-    let created = cluster.post("/api/v1/namespaces/a/pods", &created).await;
+    let pod = json!({"metadata": {"name": "p", "labels": {"app": "p"}}, "spec": spec});
+    let created = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let ready = json!([{"type": "Ready", "status": "True"}]);
     let status = json!({"phase": "Running", "podIP": ip, "podIPs": [{"ip": ip}], "conditions": ready});
@@ -116,12 +116,12 @@ async fn proxy_rejects_loopback_and_link_local_targets() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     // The target that must not be reached, which here is the server itself.
-    let port = cluster.https;
-    let not_allowed = |response: &TestResponse| {
+    let port = cluster.https_port;
+    let assert_not_allowed = |response: &TestResponse| {
         assert_eq!((response.status, response.message().as_str()), (400, "address not allowed"), "{}", response.text);
     };
-    pod(&cluster, "127.0.0.1").await;
-    not_allowed(&cluster.get(&format!("/api/v1/namespaces/a/pods/https:p:{port}/proxy/version")).await);
+    create_running_pod(&cluster, "127.0.0.1").await;
+    assert_not_allowed(&cluster.get(&format!("/api/v1/namespaces/a/pods/https:p:{port}/proxy/version")).await);
 
     let addresses = json!([{"type": "InternalIP", "address": "127.0.0.1"}]);
     let endpoints = json!({"kubeletEndpoint": {"Port": port}});
@@ -129,7 +129,7 @@ async fn proxy_rejects_loopback_and_link_local_targets() {
     let node = cluster.post("/api/v1/nodes", &json!({"metadata": {"name": "n"}, "status": status})).await;
     assert_eq!(node.status, 201, "{}", node.text);
     for node in ["n".to_owned(), format!("n:{port}"), format!("https:n:{port}")] {
-        not_allowed(&cluster.get(&format!("/api/v1/nodes/{node}/proxy/version")).await);
+        assert_not_allowed(&cluster.get(&format!("/api/v1/nodes/{node}/proxy/version")).await);
     }
 
     // An address is not treated as a Pod's just because a slice lists it.
@@ -144,15 +144,15 @@ async fn proxy_rejects_loopback_and_link_local_targets() {
     });
     let created = cluster.post("/apis/discovery.k8s.io/v1/namespaces/a/endpointslices", &slice).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    let none = cluster.get("/api/v1/namespaces/a/services/s/proxy/").await;
-    assert_eq!((none.status, none.message().as_str()), (503, "no endpoints available for service \"s\""));
+    let unavailable = cluster.get("/api/v1/namespaces/a/services/s/proxy/").await;
+    assert_eq!((unavailable.status, unavailable.message().as_str()), (503, "no endpoints available for service \"s\""));
 }
 
 #[tokio::test]
 async fn only_a_successful_eviction_consumes_budget() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    let pod = pod(&cluster, "192.0.2.7").await;
+    let pod = create_running_pod(&cluster, "192.0.2.7").await;
     let budgets = "/apis/policy/v1/namespaces/a/poddisruptionbudgets";
     let spec = json!({"minAvailable": 1, "selector": {"matchLabels": {"app": "p"}}});
     let budget = json!({"metadata": {"name": "b"}, "spec": spec});
@@ -175,7 +175,8 @@ async fn only_a_successful_eviction_consumes_budget() {
         });
         cluster.post("/api/v1/namespaces/a/pods/p/eviction", &eviction).await
     };
-    let left = async || cluster.get(&format!("{budgets}/b")).await.json()["status"]["disruptionsAllowed"].clone();
+    let disruptions_allowed =
+        async || cluster.get(&format!("{budgets}/b")).await.json()["status"]["disruptionsAllowed"].clone();
     for preconditions in [json!({"uid": "other"}), json!({"resourceVersion": "1"})] {
         let rejected = evict(preconditions).await;
         assert_eq!((rejected.status, rejected.reason().as_str()), (409, "Conflict"), "{}", rejected.text);
@@ -192,31 +193,31 @@ async fn only_a_successful_eviction_consumes_budget() {
             json!({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": metadata, "deleteOptions": options});
         assert_eq!(cluster.post("/api/v1/namespaces/a/pods/p/eviction", &body).await.status, code, "{body}");
     }
-    assert_eq!(left().await, 1);
+    assert_eq!(disruptions_allowed().await, 1);
     let evicted = evict(json!({"uid": pod["metadata"]["uid"]})).await;
     assert_eq!(evicted.status, 201, "{}", evicted.text);
-    assert_eq!(left().await, 0);
+    assert_eq!(disruptions_allowed().await, 0);
     let budget = cluster.get(&format!("{budgets}/b")).await.json();
-    let message =
+    let condition =
         ["type", "status", "reason", "observedGeneration"].map(|field| &budget["status"]["conditions"][0][field]);
-    assert_eq!(json!(message), json!(["DisruptionAllowed", "False", "InsufficientPods", 1]));
+    assert_eq!(json!(condition), json!(["DisruptionAllowed", "False", "InsufficientPods", 1]));
 }
 
 #[tokio::test]
 async fn node_may_not_reference_claims_or_other_nodes() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    pod(&cluster, "192.0.2.7").await;
+    create_running_pod(&cluster, "192.0.2.7").await;
     let node = [("impersonate-user", "system:node:n"), ("impersonate-group", "system:nodes")];
-    let patching = [node[0], node[1], ("content-type", "application/merge-patch+json")];
+    let patch_headers = [node[0], node[1], ("content-type", "application/merge-patch+json")];
     let claim = json!({"resourceClaimName": "other"});
-    for (status, what) in [
+    for (status, field) in [
         (json!({"extendedResourceClaimStatus": claim}), "extended resource claim status"),
         (json!({"nodeAllocatableResourceClaimStatuses": [claim]}), "node allocatable resource claim statuses"),
     ] {
         let patch = json!({"status": status}).to_string();
-        let rejected = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &patching, &patch).await;
-        assert_eq!(rejected.message(), format!("pods \"p\" is forbidden: node \"n\" cannot update {what}"));
+        let rejected = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &patch_headers, &patch).await;
+        assert_eq!(rejected.message(), format!("pods \"p\" is forbidden: node \"n\" cannot update {field}"));
     }
     let send = async |name: &str| {
         let mut params = rcgen::CertificateParams::default();
@@ -263,10 +264,10 @@ async fn front_proxy_uses_the_configured_headers() {
     let mut cluster = Cluster::new();
     let pki = Pki::open(&cluster.pki("")).unwrap();
     pki.issue(&Identity::front_proxy_client()).unwrap();
-    let authority = pki.authority_file(AuthorityName::FrontProxy);
+    let ca_file = pki.ca_file(CaName::FrontProxy);
     cluster.start_store();
     cluster.start_api(&[
-        &format!("--requestheader-client-ca-file={}", authority.display()),
+        &format!("--requestheader-client-ca-file={}", ca_file.display()),
         "--requestheader-allowed-names=front-proxy-client",
         "--requestheader-username-headers=Remote-User",
     ]);

@@ -26,8 +26,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(20);
 /// A store and an API server, both of which are stopped on drop.
 pub(crate) struct Cluster {
     pub(crate) dir: TempDir,
-    pub(crate) https: u16,
-    pub(crate) resources: u16,
+    pub(crate) https_port: u16,
+    pub(crate) grpc_port: u16,
     store_port: u16,
     peer_port: u16,
     pub(crate) token: String,
@@ -46,10 +46,10 @@ pub(crate) struct TestResponse {
 /// A client of the gRPC endpoint.
 pub(crate) type GrpcClient = trireme_proto::resources::v1::resources_client::ResourcesClient<tonic::transport::Channel>;
 
-/// The lines of a watch.
-pub(crate) struct Lines {
+/// The events of a watch, one per line.
+pub(crate) struct WatchStream {
     body: Incoming,
-    rest: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 // === impl Cluster ===
@@ -60,7 +60,7 @@ impl Cluster {
         Self::start_with(&[]).await
     }
 
-    /// The same with more flags for the API server.
+    /// Like `start`, with extra flags for the API server.
     pub(crate) async fn start_with(flags: &[&str]) -> Self {
         let mut cluster = Self::new();
         cluster.start_store();
@@ -73,13 +73,13 @@ impl Cluster {
     pub(crate) fn new() -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let dir = tempfile::tempdir().unwrap();
-        let [https, resources, store_port, peer_port] = free_ports();
+        let [https_port, grpc_port, store_port, peer_port] = free_ports();
         let pki = dir.path().join("pki");
-        let token = make_pki(&pki);
-        Self { dir, https, resources, store_port, peer_port, token, store: None, api: None }
+        let token = generate_pki(&pki);
+        Self { dir, https_port, grpc_port, store_port, peer_port, token, store: None, api: None }
     }
 
-    /// A file of the cluster's keys and certificates.
+    /// The path of a file in the cluster's PKI directory.
     pub(crate) fn pki(&self, name: &str) -> PathBuf {
         self.dir.path().join("pki").join(name)
     }
@@ -103,7 +103,7 @@ impl Cluster {
             .arg(format!("--peer-key-file={}", file("store-store-1.key")))
             .arg(format!("--peer-trusted-ca-file={}", file("store-ca.crt")))
             .stdout(Stdio::null())
-            .stderr(log(self.dir.path(), "store.log"))
+            .stderr(open_log(self.dir.path(), "store.log"))
             .spawn()
             .unwrap();
         self.store = Some(child);
@@ -111,17 +111,17 @@ impl Cluster {
 
     pub(crate) fn start_api(&mut self, flags: &[&str]) {
         let file = |name: &str| self.pki(name).display().to_string();
-        let own = ["--bind-address=127.0.0.1", "--advertise-address=192.0.2.1"];
+        let defaults = ["--bind-address=127.0.0.1", "--advertise-address=192.0.2.1"];
         let name = |flag: &str| flag.split('=').next().unwrap_or_default().to_owned();
-        let given = |own: &str| flags.iter().any(|flag| name(flag) == name(own));
+        let is_overridden = |default: &str| flags.iter().any(|flag| name(flag) == name(default));
         let child = Command::new(env!("CARGO_BIN_EXE_trireme-apiserver"))
             .arg(format!("--etcd-servers={}", url(self.store_port)))
             .arg(format!("--etcd-cafile={}", file("store-ca.crt")))
             .arg(format!("--etcd-certfile={}", file("apiserver-store-client.crt")))
             .arg(format!("--etcd-keyfile={}", file("apiserver-store-client.key")))
-            .args(own.iter().filter(|flag| !given(flag)))
-            .arg(format!("--secure-port={}", self.https))
-            .arg(format!("--resources-port={}", self.resources))
+            .args(defaults.iter().filter(|flag| !is_overridden(flag)))
+            .arg(format!("--secure-port={}", self.https_port))
+            .arg(format!("--resources-port={}", self.grpc_port))
             .arg(format!("--tls-cert-file={}", file("apiserver.crt")))
             .arg(format!("--tls-private-key-file={}", file("apiserver.key")))
             .arg(format!("--client-ca-file={}", file("ca.crt")))
@@ -131,7 +131,7 @@ impl Cluster {
             .arg(format!("--encryption-provider-config={}", file("encryption.yaml")))
             .args(flags)
             .stdout(Stdio::null())
-            .stderr(log(self.dir.path(), "api.log"))
+            .stderr(open_log(self.dir.path(), "api.log"))
             .spawn()
             .unwrap();
         self.api = Some(child);
@@ -140,7 +140,8 @@ impl Cluster {
     /// Waits for the API server to exit. Returns whether it exited cleanly, and its log.
     pub(crate) fn wait_for_exit(&mut self) -> (bool, String) {
         let child = self.api.as_mut().unwrap();
-        let status = poll::until("the end", TIMEOUT, || child.try_wait()?.context("it runs on")).unwrap();
+        let status =
+            poll::until("the API server's exit", TIMEOUT, || child.try_wait()?.context("still running")).unwrap();
         (status.success(), self.log())
     }
 
@@ -158,7 +159,7 @@ impl Cluster {
 
     /// Kills the API server, as a crash would.
     pub(crate) fn kill_api(&mut self) {
-        end(&mut self.api);
+        kill(&mut self.api);
     }
 
     /// Signals the API server to shut down.
@@ -169,7 +170,7 @@ impl Cluster {
 
     /// Kills the store, as a crash would.
     pub(crate) fn kill_store(&mut self) {
-        end(&mut self.store);
+        kill(&mut self.store);
     }
 
     /// Waits until the API server is ready.
@@ -180,11 +181,11 @@ impl Cluster {
     }
 
     /// Polls until `poll` returns a value. On timeout it shows the API server's log.
-    pub(crate) async fn wait_for<T, F>(&self, what: &str, poll: impl FnMut() -> F) -> T
+    pub(crate) async fn wait_for<T, F>(&self, description: &str, poll: impl FnMut() -> F) -> T
     where
         F: Future<Output = Option<T>>,
     {
-        poll::found(what, TIMEOUT, poll).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
+        poll::found(description, TIMEOUT, poll).await.unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
     }
 
     /// Sends one request as the administrator.
@@ -218,10 +219,14 @@ impl Cluster {
 
     /// Runs kubectl as the administrator.
     pub(crate) fn kubectl(&self, arguments: &[&str], input: &str) -> kubectl::Output {
-        let (server, authority) = (url(self.https), self.pki("ca.crt").display().to_string());
-        let own = ["--server", &server, "--certificate-authority", &authority, "--token", &self.token];
-        let none = self.dir.path().join("kubeconfig");
-        kubectl::run(kubectl::command(&none, self.dir.path(), &[&own, arguments].concat()), input).unwrap()
+        let (server, ca_file) = (url(self.https_port), self.pki("ca.crt").display().to_string());
+        let connection_flags = ["--server", &server, "--certificate-authority", &ca_file, "--token", &self.token];
+        let empty_kubeconfig = self.dir.path().join("kubeconfig");
+        kubectl::run(
+            kubectl::command(&empty_kubeconfig, self.dir.path(), &[&connection_flags, arguments].concat()),
+            input,
+        )
+        .unwrap()
     }
 
     /// Sends a request without waiting for the end of the response.
@@ -233,16 +238,16 @@ impl Cluster {
         body: impl AsRef<[u8]>,
     ) -> anyhow::Result<http::Response<Incoming>> {
         let body = body.as_ref();
-        let tcp = TcpStream::connect(("127.0.0.1", self.https)).await?;
-        let tls = TlsConnector::from(self.trust()).connect(ServerName::try_from("localhost")?, tcp).await?;
+        let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await?;
+        let tls = TlsConnector::from(self.config()).connect(ServerName::try_from("localhost")?, tcp).await?;
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(tls)).await?;
         tokio::spawn(connection);
         let mut request = http::Request::builder().method(method).uri(path).header("host", "localhost");
-        let named = |name: &str| headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
-        if !named("authorization") {
+        let has_header = |name: &str| headers.iter().any(|(n, _)| n.eq_ignore_ascii_case(name));
+        if !has_header("authorization") {
             request = request.header("authorization", format!("Bearer {}", self.token));
         }
-        if !body.is_empty() && !named("content-type") {
+        if !body.is_empty() && !has_header("content-type") {
             request = request.header("content-type", "application/json");
         }
         for (name, value) in headers.iter().filter(|(_, value)| !value.is_empty()) {
@@ -253,14 +258,14 @@ impl Cluster {
 
     /// Opens an HTTP/2 connection.
     pub(crate) async fn http2(&self) -> hyper::client::conn::http2::SendRequest<Full<Bytes>> {
-        let mut trust = (*self.trust()).clone();
-        trust.alpn_protocols = vec![b"h2".to_vec()];
-        let tcp = TcpStream::connect(("127.0.0.1", self.https)).await.unwrap();
+        let mut config = (*self.config()).clone();
+        config.alpn_protocols = vec![b"h2".to_vec()];
+        let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
-        let tls = TlsConnector::from(Arc::new(trust)).connect(name, tcp).await.unwrap();
-        let shaken =
+        let tls = TlsConnector::from(Arc::new(config)).connect(name, tcp).await.unwrap();
+        let handshake =
             hyper::client::conn::http2::handshake::<_, _, Full<Bytes>>(TokioExecutor::new(), TokioIo::new(tls));
-        let (sender, connection) = shaken.await.unwrap();
+        let (sender, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
         sender
     }
@@ -276,9 +281,9 @@ impl Cluster {
 
     /// Sends request headers that announce a body, and never finishes the body. Returns everything received until the
     /// server closed the connection.
-    pub(crate) async fn unfinished(&self, token: bool, path: &str, chunked: bool) -> String {
+    pub(crate) async fn send_incomplete_body(&self, authenticated: bool, path: &str, chunked: bool) -> String {
         let mut tls = self.connect().await;
-        let authorization = if token { self.authorization() } else { String::new() };
+        let authorization = if authenticated { self.authorization() } else { String::new() };
         let head = format!(
             "POST {path} HTTP/1.1\r\nHost: localhost\r\n{authorization}Content-Type: application/json\r\n\
              {}",
@@ -287,15 +292,17 @@ impl Cluster {
         tls.write_all(head.as_bytes()).await.unwrap();
         let mut response = Vec::new();
         // It does not matter here whether the connection closes cleanly.
-        let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut response)).await.expect("it stays open");
+        let _ = tokio::time::timeout(TIMEOUT, tls.read_to_end(&mut response))
+            .await
+            .expect("the server did not close the connection");
         String::from_utf8_lossy(&response).into_owned()
     }
 
     /// Opens a connection without sending anything.
     pub(crate) async fn connect(&self) -> tokio_rustls::client::TlsStream<TcpStream> {
-        let tcp = TcpStream::connect(("127.0.0.1", self.https)).await.unwrap();
+        let tcp = TcpStream::connect(("127.0.0.1", self.https_port)).await.unwrap();
         let name = ServerName::try_from("localhost").unwrap();
-        TlsConnector::from(self.trust()).connect(name, tcp).await.unwrap()
+        TlsConnector::from(self.config()).connect(name, tcp).await.unwrap()
     }
 
     /// The administrator's authorization header line.
@@ -303,7 +310,7 @@ impl Cluster {
         format!("Authorization: Bearer {}\r\n", self.token)
     }
 
-    fn trust(&self) -> Arc<rustls::ClientConfig> {
+    fn config(&self) -> Arc<rustls::ClientConfig> {
         let mut roots = rustls::RootCertStore::empty();
         for certificate in CertificateDer::pem_file_iter(self.pki("ca.crt")).unwrap() {
             roots.add(certificate.unwrap()).unwrap();
@@ -350,10 +357,10 @@ impl Cluster {
     }
 
     /// Starts a watch.
-    pub(crate) async fn watch(&self, path: &str) -> Lines {
+    pub(crate) async fn watch(&self, path: &str) -> WatchStream {
         let response = self.open("GET", path, &[], "").await.unwrap();
         assert_eq!(response.status(), 200);
-        Lines { body: response.into_body(), rest: Vec::new() }
+        WatchStream { body: response.into_body(), buffer: Vec::new() }
     }
 
     /// The store as an etcd client sees it.
@@ -376,10 +383,10 @@ impl Cluster {
     /// Writes an object back unchanged, as `kubectl get -o json | kubectl replace -f -` does. Returns whether a write
     /// occurred.
     pub(crate) async fn rewrite(&self, path: &str) -> bool {
-        let read = self.get(path).await;
-        let put = self.put(path, &read.json()).await;
-        assert_eq!((read.status, put.status), (200, 200), "{}\n{}", read.text, put.text);
-        put.version() != read.version()
+        let fetched = self.get(path).await;
+        let put = self.put(path, &fetched.json()).await;
+        assert_eq!((fetched.status, put.status), (200, 200), "{}\n{}", fetched.text, put.text);
+        put.version() != fetched.version()
     }
 
     /// Connects to the gRPC endpoint as the component with this name.
@@ -387,7 +394,7 @@ impl Cluster {
         self.try_grpc_client(identity).await.unwrap()
     }
 
-    /// The same, for when the endpoint may not be listening yet.
+    /// Like `grpc_client`, for when the endpoint may not be listening yet.
     pub(crate) async fn try_grpc_client(&self, identity: &str) -> Result<GrpcClient, tonic::transport::Error> {
         use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
         let read = |name: &str| std::fs::read(self.pki(name)).unwrap();
@@ -395,15 +402,15 @@ impl Cluster {
             .domain_name("localhost")
             .ca_certificate(Certificate::from_pem(read("ca.crt")))
             .identity(Identity::from_pem(read(&format!("{identity}.crt")), read(&format!("{identity}.key"))));
-        let channel = Endpoint::from_shared(url(self.resources)).unwrap().tls_config(tls).unwrap();
+        let channel = Endpoint::from_shared(url(self.grpc_port)).unwrap().tls_config(tls).unwrap();
         channel.connect().await.map(GrpcClient::new)
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
-        end(&mut self.api);
-        end(&mut self.store);
+        kill(&mut self.api);
+        kill(&mut self.store);
     }
 }
 
@@ -428,33 +435,34 @@ impl TestResponse {
     }
 }
 
-// === impl Lines ===
+// === impl WatchStream ===
 
-impl Lines {
+impl WatchStream {
     /// The next event, or `None` when the watch ends.
     pub(crate) async fn next(&mut self) -> Option<Value> {
         loop {
-            if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
-                let line: Vec<u8> = self.rest.drain(..=end).collect();
+            if let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
+                let line: Vec<u8> = self.buffer.drain(..=end).collect();
                 return Some(serde_json::from_slice(&line).unwrap());
             }
-            let frame = tokio::time::timeout(TIMEOUT, self.body.frame()).await.expect("no event in time")?;
+            let frame =
+                tokio::time::timeout(TIMEOUT, self.body.frame()).await.expect("timed out waiting for an event")?;
             match frame {
-                Ok(frame) => self.rest.extend_from_slice(&frame.into_data().unwrap_or_default()),
+                Ok(frame) => self.buffer.extend_from_slice(&frame.into_data().unwrap_or_default()),
                 Err(_) => return None,
             }
         }
     }
 
     /// Type and name of the next event.
-    pub(crate) async fn change(&mut self) -> (String, String) {
+    pub(crate) async fn next_change(&mut self) -> (String, String) {
         let event = self.next().await.expect("the watch ended");
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         (text(&event["type"]), text(&event["object"]["metadata"]["name"]))
     }
 }
 
-fn end(child: &mut Option<Child>) {
+fn kill(child: &mut Option<Child>) {
     if let Some(mut child) = child.take() {
         let _ = child.kill();
         let _ = child.wait();
@@ -465,12 +473,12 @@ fn url(port: u16) -> String {
     format!("https://127.0.0.1:{port}")
 }
 
-fn log(dir: &Path, name: &str) -> std::fs::File {
+fn open_log(dir: &Path, name: &str) -> std::fs::File {
     std::fs::OpenOptions::new().create(true).append(true).open(dir.join(name)).unwrap()
 }
 
 /// Generates the keys and certificates for both servers and for some clients. Returns the administrator's token.
-fn make_pki(dir: &Path) -> String {
+fn generate_pki(dir: &Path) -> String {
     let pki = Pki::open(dir).unwrap();
     for identity in [
         Identity::apiserver(&[], "10.96.0.1", "cluster.local"),

@@ -18,12 +18,12 @@ type Responder = dyn Fn(&str, &Value) -> Option<Value> + Send + Sync;
 /// A running webhook.
 pub(crate) struct Hook {
     pub(crate) port: u16,
-    bundle: String,
-    seen: Seen,
+    ca_bundle: String,
+    received: Received,
 }
 
 /// The received paths and reviews, in order.
-type Seen = Arc<Mutex<Vec<(String, Value)>>>;
+type Received = Arc<Mutex<Vec<(String, Value)>>>;
 
 // === impl Hook ===
 
@@ -31,63 +31,63 @@ impl Hook {
     /// Starts a webhook with a certificate for 127.0.0.1 and for the Service `hook` in the namespace `a`.
     pub(crate) async fn start(respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static) -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
-        Self::serving(rustls::ServerConfig::builder().with_no_client_auth(), respond).await
+        Self::start_with_config(rustls::ServerConfig::builder().with_no_client_auth(), respond).await
     }
 
-    /// The same, but requires a client certificate from this CA.
-    pub(crate) async fn demanding(
-        authority: &Path,
+    /// Like `start`, but requires a client certificate from this CA.
+    pub(crate) async fn start_with_client_auth(
+        client_ca: &Path,
         respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
     ) -> Self {
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(CertificateDer::from_pem_file(authority).unwrap()).unwrap();
+        roots.add(CertificateDer::from_pem_file(client_ca).unwrap()).unwrap();
         let verifier = rustls::server::WebPkiClientVerifier::builder(Arc::new(roots)).build().unwrap();
-        Self::serving(rustls::ServerConfig::builder().with_client_cert_verifier(verifier), respond).await
+        Self::start_with_config(rustls::ServerConfig::builder().with_client_cert_verifier(verifier), respond).await
     }
 
-    async fn serving(
+    async fn start_with_config(
         config: rustls::ConfigBuilder<rustls::ServerConfig, rustls::server::WantsServerCert>,
         respond: impl Fn(&str, &Value) -> Option<Value> + Send + Sync + 'static,
     ) -> Self {
         let names = ["127.0.0.1", "hook.a.svc"].map(str::to_owned);
-        let created = rcgen::generate_simple_self_signed(names).unwrap();
-        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(created.signing_key.serialize_der()));
-        let config = config.with_single_cert(vec![created.cert.der().clone()], key).unwrap();
+        let certified = rcgen::generate_simple_self_signed(names).unwrap();
+        let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(certified.signing_key.serialize_der()));
+        let config = config.with_single_cert(vec![certified.cert.der().clone()], key).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let (seen, respond): (Seen, Arc<Responder>) = (Arc::default(), Arc::new(respond));
-        let seeing = seen.clone();
+        let (received, respond): (Received, Arc<Responder>) = (Arc::default(), Arc::new(respond));
+        let task_received = received.clone();
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
-                let (acceptor, seen, respond) = (acceptor.clone(), seeing.clone(), respond.clone());
+                let (acceptor, received, respond) = (acceptor.clone(), task_received.clone(), respond.clone());
                 tokio::spawn(async move {
                     if let Ok(stream) = acceptor.accept(stream).await {
-                        let _ = serve(BufReader::new(stream), &seen, &*respond).await;
+                        let _ = serve(BufReader::new(stream), &received, &*respond).await;
                     }
                 });
             }
         });
-        Self { port, bundle: STANDARD.encode(created.cert.pem()), seen }
+        Self { port, ca_bundle: STANDARD.encode(certified.cert.pem()), received }
     }
 
     /// A client configuration that uses its URL.
-    pub(crate) fn at(&self, path: &str) -> Value {
-        json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.bundle})
+    pub(crate) fn url_config(&self, path: &str) -> Value {
+        json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.ca_bundle})
     }
 
     /// A client configuration that uses its Service.
-    pub(crate) fn behind_service(&self, path: &str) -> Value {
+    pub(crate) fn service_config(&self, path: &str) -> Value {
         let service = json!({"namespace": "a", "name": "hook", "port": self.port, "path": path});
-        json!({"service": service, "caBundle": self.bundle})
+        json!({"service": service, "caBundle": self.ca_bundle})
     }
 
     /// A kubeconfig that points to it.
     pub(crate) fn kubeconfig(&self, path: &str) -> Value {
         let server = format!("https://127.0.0.1:{}{path}", self.port);
         json!({
-            "clusters": [{"name": "it", "cluster": {"server": server, "certificate-authority-data": self.bundle}}],
+            "clusters": [{"name": "it", "cluster": {"server": server, "certificate-authority-data": self.ca_bundle}}],
             "contexts": [{"name": "it", "context": {"cluster": "it"}}],
             "current-context": "it",
         })
@@ -95,9 +95,9 @@ impl Hook {
 
     /// The reviews sent to a path, in order.
     pub(crate) fn reviews(&self, path: &str) -> Vec<Value> {
-        let seen = self.seen.lock().unwrap();
-        let at = seen.iter().filter(|(requested, _)| requested.split('?').next() == Some(path));
-        at.map(|(_, document)| document.clone()).collect()
+        let received = self.received.lock().unwrap();
+        let matching = received.iter().filter(|(url, _)| url.split('?').next() == Some(path));
+        matching.map(|(_, review)| review.clone()).collect()
     }
 
     /// The requests in the reviews sent to a path, in order.
@@ -109,7 +109,7 @@ impl Hook {
 /// Serves the requests of one connection in order.
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: BufReader<S>,
-    seen: &Seen,
+    received: &Received,
     respond: &Responder,
 ) -> std::io::Result<()> {
     loop {
@@ -131,7 +131,7 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await?;
         let review: Value = serde_json::from_slice(&body).unwrap();
-        seen.lock().unwrap().push((path.clone(), review.clone()));
+        received.lock().unwrap().push((path.clone(), review.clone()));
         // A review without a `request` is passed whole, and the handler returns the whole response.
         let request = Some(&review["request"]).filter(|request| !request.is_null());
         let Some(mut response) = respond(&path, request.unwrap_or(&review)) else {
@@ -141,16 +141,16 @@ async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
             response["uid"] = request["uid"].clone();
             response = json!({"kind": review["kind"], "apiVersion": review["apiVersion"], "response": response});
         }
-        let respond = response.to_string();
+        let body = response.to_string();
         let head =
-            format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n", respond.len());
+            format!("HTTP/1.1 200 OK\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n", body.len());
         stream.write_all(head.as_bytes()).await?;
-        stream.write_all(respond.as_bytes()).await?;
+        stream.write_all(body.as_bytes()).await?;
         stream.flush().await?;
     }
 }
 
 /// An admission webhook response that patches the object.
-pub(crate) fn patched(patch: &Value) -> Option<Value> {
+pub(crate) fn patch_response(patch: &Value) -> Option<Value> {
     Some(json!({"allowed": true, "patchType": "JSONPatch", "patch": STANDARD.encode(patch.to_string())}))
 }

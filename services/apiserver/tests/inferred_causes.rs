@@ -3,27 +3,27 @@
 use serde_json::{Value, json};
 use trireme_proto::store::v1::Cause;
 
-use crate::causes::{cause, trace};
+use crate::causes::{stored_cause, trace_id};
 use crate::harness::{Cluster, TestResponse};
 
-const APPLY: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
+const APPLY_TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 const SCHEDULER: [(&str, &str); 1] = [("impersonate-user", "system:kube-scheduler")];
 const KUBELET: [(&str, &str); 2] = [("impersonate-user", "system:node:n1"), ("impersonate-group", "system:nodes")];
 const OPERATOR: [(&str, &str); 1] = [("impersonate-user", "system:serviceaccount:ops:operator")];
-const KEY: &str = "/registry/pods/a/p";
+const POD_KEY: &str = "/registry/pods/a/p";
 
 /// Creates an object as the administrator, in one apply.
-async fn applied(cluster: &Cluster, path: &str, object: &Value) -> TestResponse {
-    let created = cluster.send("POST", path, &[("traceparent", APPLY)], &object.to_string()).await;
+async fn create_traced(cluster: &Cluster, path: &str, object: &Value) -> TestResponse {
+    let created = cluster.send("POST", path, &[("traceparent", APPLY_TRACEPARENT)], &object.to_string()).await;
     assert_eq!(created.status, 201, "{}", created.text);
     created
 }
 
-async fn pod(cluster: &Cluster) {
+async fn create_pod(cluster: &Cluster) {
     cluster.namespace("a").await;
     cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i"}]}});
-    applied(cluster, "/api/v1/namespaces/a/pods", &pod).await;
+    create_traced(cluster, "/api/v1/namespaces/a/pods", &pod).await;
 }
 
 async fn bind(cluster: &Cluster) -> TestResponse {
@@ -33,44 +33,44 @@ async fn bind(cluster: &Cluster) -> TestResponse {
     bound
 }
 
-/// The request's own span, from the response.
-fn span(response: &TestResponse) -> &str {
+/// The `traceparent` of the request's span, from the response.
+fn traceparent(response: &TestResponse) -> &str {
     response.headers["traceparent"].to_str().unwrap()
 }
 
 /// The attributes and the parent of the API server's span with this name and cause.
-async fn finished(cluster: &Cluster, name: &str, cause: &str) -> (Value, String) {
-    let spans = cluster.get(&format!("/debug/spans?trace={}", trace(APPLY))).await.json();
+async fn find_span(cluster: &Cluster, name: &str, cause: &str) -> (Value, String) {
+    let spans = cluster.get(&format!("/debug/spans?trace={}", trace_id(APPLY_TRACEPARENT))).await.json();
     let found =
         spans.as_array().unwrap().iter().find(|span| span["name"] == name && span["attributes"]["cause"] == cause);
     let found = found.unwrap_or_else(|| panic!("no {name}: {spans}"));
     (found["attributes"].clone(), found["parentSpanId"].as_str().unwrap_or_default().to_owned())
 }
 
-fn id(span: &str) -> &str {
-    span.split('-').nth(2).unwrap_or_default()
+fn span_id(traceparent: &str) -> &str {
+    traceparent.split('-').nth(2).unwrap_or_default()
 }
 
 #[tokio::test]
 async fn infers_causes_for_a_stock_scheduler_and_kubelet() {
     let cluster = Cluster::start().await;
-    pod(&cluster).await;
-    let created = cause(&cluster, KEY).await;
+    create_pod(&cluster).await;
+    let created = stored_cause(&cluster, POD_KEY).await;
     let binding = bind(&cluster).await;
-    assert_eq!(trace(span(&binding)), trace(APPLY));
-    let bound = cause(&cluster, KEY).await;
+    assert_eq!(trace_id(traceparent(&binding)), trace_id(APPLY_TRACEPARENT));
+    let bound = stored_cause(&cluster, POD_KEY).await;
     // Reactions to the write become its children. It keeps the apply's timestamp, so that the trace eventually ends.
     let expected = Cause {
-        cause: span(&binding).to_owned(),
-        intent: span(&binding).to_owned(),
+        cause: traceparent(&binding).to_owned(),
+        intent: traceparent(&binding).to_owned(),
         intent_unix_nanos: created.intent_unix_nanos,
         inferred: true,
         ..bound.clone()
     };
     assert_eq!(bound, expected);
     let (attributes, parent) =
-        finished(&cluster, "POST /api/v1/namespaces/{namespace}/pods/{name}/binding", "inferred").await;
-    assert_eq!(parent, id(&created.intent));
+        find_span(&cluster, "POST /api/v1/namespaces/{namespace}/pods/{name}/binding", "inferred").await;
+    assert_eq!(parent, span_id(&created.intent));
     for (name, value) in [
         ("cause", "inferred"),
         ("enduser.id", "system:kube-scheduler"),
@@ -85,11 +85,11 @@ async fn infers_causes_for_a_stock_scheduler_and_kubelet() {
 
     let status = json!({"status": {"phase": "Running"}}).to_string();
     let headers = [&KUBELET[..], &[("content-type", "application/strategic-merge-patch+json")]].concat();
-    let report = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &headers, &status).await;
-    assert_eq!(report.status, 200, "{}", report.text);
-    assert_eq!(trace(span(&report)), trace(APPLY));
-    let reported = cause(&cluster, KEY).await;
-    assert_eq!((reported.cause.as_str(), &reported.intent), (span(&report), &bound.intent));
+    let status_patch = cluster.send("PATCH", "/api/v1/namespaces/a/pods/p/status", &headers, &status).await;
+    assert_eq!(status_patch.status, 200, "{}", status_patch.text);
+    assert_eq!(trace_id(traceparent(&status_patch)), trace_id(APPLY_TRACEPARENT));
+    let reported = stored_cause(&cluster, POD_KEY).await;
+    assert_eq!((reported.cause.as_str(), &reported.intent), (traceparent(&status_patch), &bound.intent));
     assert!(reported.inferred);
 }
 
@@ -103,42 +103,43 @@ async fn infers_an_operators_cause_from_the_owner() {
     let bound = cluster.post("/apis/rbac.authorization.k8s.io/v1/clusterrolebindings", &binding).await;
     assert_eq!(bound.status, 201, "{}", bound.text);
 
-    let parent = applied(&cluster, &maps, &json!({"metadata": {"name": "parent"}})).await.json();
+    let parent = create_traced(&cluster, &maps, &json!({"metadata": {"name": "parent"}})).await.json();
     let owner = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "name": "parent", "uid": parent["metadata"]["uid"], "controller": true,
     });
     let child = json!({"metadata": {"name": "child", "ownerReferences": [owner]}}).to_string();
     let created = cluster.send("POST", &maps, &OPERATOR, &child).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    assert_eq!(trace(span(&created)), trace(APPLY));
-    let (attributes, _) = finished(&cluster, "POST /api/v1/namespaces/{namespace}/configmaps", "inferred").await;
+    assert_eq!(trace_id(traceparent(&created)), trace_id(APPLY_TRACEPARENT));
+    let (attributes, _) = find_span(&cluster, "POST /api/v1/namespaces/{namespace}/configmaps", "inferred").await;
     assert_eq!(attributes["k8s.object.name"], "child", "{attributes}");
-    let stored = cause(&cluster, "/registry/configmaps/a/child").await;
-    assert!(stored.inferred && stored.cause == span(&created), "{stored:?}");
+    let stored = stored_cause(&cluster, "/registry/configmaps/a/child").await;
+    assert!(stored.inferred && stored.cause == traceparent(&created), "{stored:?}");
     let headers = [&OPERATOR[..], &[("content-type", "application/merge-patch+json")]].concat();
     let changed = cluster.send("PATCH", &format!("{maps}/child"), &headers, "{\"data\":{\"k\":\"1\"}}").await;
-    assert_eq!(trace(span(&changed)), trace(APPLY), "{}", changed.text);
+    assert_eq!(trace_id(traceparent(&changed)), trace_id(APPLY_TRACEPARENT), "{}", changed.text);
 
     // An object without a controller may have been written on the operator's own initiative, or by someone using its
     // token.
     for (method, path, body) in
         [("POST", maps.clone(), "{\"metadata\":{\"name\":\"own\"}}"), ("PATCH", format!("{maps}/parent"), "{}")]
     {
-        let own = cluster.send(method, &path, if method == "POST" { &OPERATOR[..] } else { &headers[..] }, body).await;
-        assert!([200, 201].contains(&own.status), "{}", own.text);
-        assert_ne!(trace(span(&own)), trace(APPLY), "{method}");
+        let response =
+            cluster.send(method, &path, if method == "POST" { &OPERATOR[..] } else { &headers[..] }, body).await;
+        assert!([200, 201].contains(&response.status), "{}", response.text);
+        assert_ne!(trace_id(traceparent(&response)), trace_id(APPLY_TRACEPARENT), "{method}");
     }
     // A human user's write is not a reaction either.
-    let person = cluster.merge(&format!("{maps}/child"), &json!({"data": {"k": "2"}})).await;
-    assert_ne!(trace(span(&person)), trace(APPLY));
-    assert!(!cause(&cluster, "/registry/configmaps/a/child").await.inferred);
+    let by_user = cluster.merge(&format!("{maps}/child"), &json!({"data": {"k": "2"}})).await;
+    assert_ne!(trace_id(traceparent(&by_user)), trace_id(APPLY_TRACEPARENT));
+    assert!(!stored_cause(&cluster, "/registry/configmaps/a/child").await.inferred);
 }
 
 #[tokio::test]
 async fn intent_expires_after_the_trace_window() {
     let cluster = Cluster::start_with(&["--trace-window=0"]).await;
-    pod(&cluster).await;
+    create_pod(&cluster).await;
     let binding = bind(&cluster).await;
-    assert_ne!(trace(span(&binding)), trace(APPLY));
-    assert!(!cause(&cluster, KEY).await.inferred);
+    assert_ne!(trace_id(traceparent(&binding)), trace_id(APPLY_TRACEPARENT));
+    assert!(!stored_cause(&cluster, POD_KEY).await.inferred);
 }

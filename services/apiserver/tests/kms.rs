@@ -21,7 +21,7 @@ use crate::harness::{Cluster, TIMEOUT};
 struct Plugin {
     /// Its current key.
     key: Arc<AtomicUsize>,
-    broken: Arc<AtomicBool>,
+    disabled: Arc<AtomicBool>,
 }
 
 impl Plugin {
@@ -29,8 +29,8 @@ impl Plugin {
         self.key.load(Ordering::SeqCst).to_string()
     }
 
-    fn works(&self) -> Result<(), Status> {
-        if self.broken.load(Ordering::SeqCst) {
+    fn check_enabled(&self) -> Result<(), Status> {
+        if self.disabled.load(Ordering::SeqCst) {
             return Err(Status::failed_precondition("failed precondition - key disabled"));
         }
         Ok(())
@@ -46,37 +46,37 @@ impl Plugin {
 #[tonic::async_trait]
 impl KeyManagementService for Plugin {
     async fn status(&self, _: Request<api::StatusRequest>) -> Result<Response<api::StatusResponse>, Status> {
-        self.works()?;
+        self.check_enabled()?;
         let (version, healthz) = ("v2".to_owned(), "ok".to_owned());
         Ok(Response::new(api::StatusResponse { version, healthz, key_id: self.key_id() }))
     }
 
-    async fn decrypt(&self, call: Request<api::DecryptRequest>) -> Result<Response<api::DecryptResponse>, Status> {
-        self.works()?;
-        let plaintext = STANDARD.decode(call.into_inner().ciphertext).map_err(|e| Status::unknown(e.to_string()))?;
+    async fn decrypt(&self, request: Request<api::DecryptRequest>) -> Result<Response<api::DecryptResponse>, Status> {
+        self.check_enabled()?;
+        let plaintext = STANDARD.decode(request.into_inner().ciphertext).map_err(|e| Status::unknown(e.to_string()))?;
         Ok(Response::new(api::DecryptResponse { plaintext: plaintext.into() }))
     }
 
-    async fn encrypt(&self, call: Request<api::EncryptRequest>) -> Result<Response<api::EncryptResponse>, Status> {
-        self.works()?;
-        let ciphertext = STANDARD.encode(call.into_inner().plaintext).into();
+    async fn encrypt(&self, request: Request<api::EncryptRequest>) -> Result<Response<api::EncryptResponse>, Status> {
+        self.check_enabled()?;
+        let ciphertext = STANDARD.encode(request.into_inner().plaintext).into();
         let annotations = [("local-kek.kms.kubernetes.io".to_owned(), "encrypted-local-kek".into())].into();
         Ok(Response::new(api::EncryptResponse { ciphertext, key_id: self.key_id(), annotations }))
     }
 }
 
 /// The plugin key with which a stored Secret is encrypted.
-async fn stored(cluster: &Cluster, name: &str) -> String {
+async fn stored_key_id(cluster: &Cluster, name: &str) -> String {
     let value = cluster.stored(&format!("/registry/secrets/a/{name}")).await;
     let encrypted = value.strip_prefix(b"k8s:enc:kms:v2:plugin:").expect("not encrypted by the plugin");
-    assert!(!encrypted.windows(6).any(|part| part == b"hidden"));
+    assert!(!encrypted.windows(6).any(|window| window == b"hidden"));
     let object = <api::EncryptedObject as prost::Message>::decode(encrypted).unwrap();
     assert_eq!(object.encrypted_dek_source_type(), api::EncryptedDekSourceType::HkdfSha256XnonceAesGcmSeed);
     assert_eq!(object.annotations["local-kek.kms.kubernetes.io"], "encrypted-local-kek");
     object.key_id
 }
 
-async fn write(cluster: &Cluster, name: &str) {
+async fn create_secret(cluster: &Cluster, name: &str) {
     let secret = json!({"metadata": {"name": name}, "stringData": {"word": "hidden"}});
     let created = cluster.post("/api/v1/namespaces/a/secrets", &secret).await;
     assert_eq!(created.status, 201, "{}", created.text);
@@ -101,28 +101,29 @@ async fn kms_plugin_encrypts_secrets() {
     cluster.ready().await;
     assert!(cluster.get("/readyz?verbose").await.text.contains("[+]kms-providers ok\n"));
     cluster.namespace("a").await;
-    write(&cluster, "first").await;
-    assert_eq!(stored(&cluster, "first").await, "0");
+    create_secret(&cluster, "first").await;
+    assert_eq!(stored_key_id(&cluster, "first").await, "0");
 
     // After a restart the server has a new seed, and the plugin has rotated its key. Existing data is still readable.
     cluster.kill_api();
     plugin.key.store(1, Ordering::SeqCst);
     cluster.start_api(&[&flag]);
     cluster.ready().await;
-    write(&cluster, "second").await;
-    assert_eq!(stored(&cluster, "second").await, "1");
+    create_secret(&cluster, "second").await;
+    assert_eq!(stored_key_id(&cluster, "second").await, "1");
     let secrets = cluster.get("/api/v1/namespaces/a/secrets").await;
-    let words: Vec<_> = secrets.json()["items"].as_array().unwrap().iter().map(|s| s["data"]["word"].clone()).collect();
-    assert_eq!(words, [json!(STANDARD.encode("hidden")), json!(STANDARD.encode("hidden"))]);
+    let values: Vec<_> =
+        secrets.json()["items"].as_array().unwrap().iter().map(|s| s["data"]["word"].clone()).collect();
+    assert_eq!(values, [json!(STANDARD.encode("hidden")), json!(STANDARD.encode("hidden"))]);
 
     // Without the plugin, data whose key it has not decrypted is unreadable, and the health checks point to the cause.
     cluster.kill_api();
-    plugin.broken.store(true, Ordering::SeqCst);
+    plugin.disabled.store(true, Ordering::SeqCst);
     cluster.start_api(&[&flag]);
-    let unhealthy =
+    let poll_unhealthy =
         async || cluster.try_send("GET", "/readyz", &[], "").await.ok().filter(|response| response.status == 500);
-    let only_kms = async || unhealthy().await.filter(|response| response.text.matches("[-]").count() == 1);
-    let unhealthy = cluster.wait_for("the plugin's trouble", only_kms).await;
+    let only_kms = async || poll_unhealthy().await.filter(|response| response.text.matches("[-]").count() == 1);
+    let unhealthy = cluster.wait_for("the KMS check to fail", only_kms).await;
     assert!(unhealthy.text.contains("[-]kms-providers failed: reason withheld\n"), "{}", unhealthy.text);
     assert_eq!(cluster.get("/livez").await.status, 200);
     let rejected = cluster.get("/api/v1/namespaces/a/secrets").await;
@@ -132,14 +133,14 @@ async fn kms_plugin_encrypts_secrets() {
     // Everything else keeps working.
     assert_eq!(cluster.get("/api/v1/namespaces/a/configmaps").await.status, 200);
 
-    plugin.broken.store(false, Ordering::SeqCst);
+    plugin.disabled.store(false, Ordering::SeqCst);
     cluster.ready().await;
-    let all = async || {
+    let all_readable = async || {
         let secrets = cluster.get("/api/v1/namespaces/a/secrets").await;
         (secrets.status == 200 && secrets.json()["items"].as_array()?.len() == 2).then_some(())
     };
-    cluster.wait_for("the secrets", all).await;
-    write(&cluster, "third").await;
+    cluster.wait_for("the secrets", all_readable).await;
+    create_secret(&cluster, "third").await;
 
     // A new seed does not cause a rewrite, but a new key does, even one that appears at runtime (the server polls every
     // 20 seconds).
@@ -147,5 +148,5 @@ async fn kms_plugin_encrypts_secrets() {
     assert!(!cluster.rewrite(second).await);
     plugin.key.store(2, Ordering::SeqCst);
     poll::found("the new key", 2 * TIMEOUT, async || cluster.rewrite(second).await.then_some(())).await.unwrap();
-    assert_eq!(stored(&cluster, "second").await, "2");
+    assert_eq!(stored_key_id(&cluster, "second").await, "2");
 }

@@ -21,9 +21,9 @@ async fn pages_share_one_snapshot() {
     let first = cluster.get(&format!("{maps}?limit=2")).await.json();
     assert_eq!(names(&first), ["a", "b"]);
     assert_eq!(first["metadata"]["remainingItemCount"], 3);
-    let at_a_version = format!("{maps}?resourceVersion=1&continue={}", first["metadata"]["continue"].as_str().unwrap());
+    let with_version = format!("{maps}?resourceVersion=1&continue={}", first["metadata"]["continue"].as_str().unwrap());
     let reason = "specifying resource version is not allowed when using continue";
-    assert_eq!(cluster.get(&at_a_version).await.message(), reason);
+    assert_eq!(cluster.get(&with_version).await.message(), reason);
     // Changes between pages are not visible.
     cluster.post(&maps, &json!({"metadata": {"name": "bb"}})).await;
     cluster.delete(&format!("{maps}/d")).await;
@@ -77,11 +77,11 @@ async fn honors_resource_versions() {
     let maps = cluster.namespace("a").await;
     let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.post(&maps, &json!({"metadata": {"name": "y"}})).await;
-    let at = created.version();
-    let exact = cluster.get(&format!("{maps}?resourceVersion={at}&resourceVersionMatch=Exact")).await.json();
+    let version = created.version();
+    let exact = cluster.get(&format!("{maps}?resourceVersion={version}&resourceVersionMatch=Exact")).await.json();
     assert_eq!(names(&exact), ["x"]);
-    assert_eq!(exact["metadata"]["resourceVersion"].as_str(), Some(at.as_str()));
-    let later = cluster.get(&format!("{maps}?resourceVersion={at}")).await.json();
+    assert_eq!(exact["metadata"]["resourceVersion"].as_str(), Some(version.as_str()));
+    let later = cluster.get(&format!("{maps}?resourceVersion={version}")).await.json();
     assert_eq!(names(&later), ["x", "y"]);
     let ahead = cluster.get(&format!("{maps}?resourceVersion=999999999")).await;
     assert_eq!((ahead.status, ahead.reason().as_str()), (504, "Timeout"));
@@ -89,30 +89,31 @@ async fn honors_resource_versions() {
 }
 
 #[tokio::test]
-async fn fields_select_what_a_kind_offers() {
+async fn field_selectors_accept_only_known_fields() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     cluster.post(&maps, &json!({"metadata": {"name": "y"}})).await;
-    let one = cluster.get("/api/v1/configmaps?fieldSelector=metadata.name%3Dx,metadata.namespace%3Da").await.json();
-    assert_eq!(names(&one), ["x"]);
+    let selected =
+        cluster.get("/api/v1/configmaps?fieldSelector=metadata.name%3Dx,metadata.namespace%3Da").await.json();
+    assert_eq!(names(&selected), ["x"]);
     let rejected = cluster.get(&format!("{maps}?fieldSelector=data.n%3Dc1")).await;
     assert_eq!(rejected.status, 400);
     assert!(rejected.message().contains("is not a known field selector"));
 }
 
 #[tokio::test]
-async fn lists_come_as_tables_metadata_and_yaml() {
+async fn serves_tables_metadata_and_yaml() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"k": "1"}})).await;
-    let accept = |form: &'static str| [("accept", form)];
+    let accept = |media_type: &'static str| [("accept", media_type)];
     let table =
         cluster.send("GET", &maps, &accept("application/json;as=Table;v=v1;g=meta.k8s.io,application/json"), "").await;
     assert_eq!(table.json()["kind"], "Table");
     assert_eq!(table.json()["rows"][0]["cells"][0], "x");
-    let form = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
-    let partial = cluster.send("GET", &maps, &accept(form), "").await.json();
+    let media_type = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io";
+    let partial = cluster.send("GET", &maps, &accept(media_type), "").await.json();
     assert_eq!(partial["kind"], "PartialObjectMetadataList");
     assert!(partial["items"][0].get("data").is_none());
     let yaml = cluster.send("GET", &format!("{maps}/x"), &accept("application/yaml"), "").await;

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::definitions::{CRONTABS, DEFINITION, DEFINITIONS, definition, served};
+use crate::crds::{CRD, CRDS, CRONTABS, crd, wait_until_served};
 use crate::harness::Cluster;
 
 /// Restarts the API server with these providers for Secrets.
@@ -23,10 +23,10 @@ async fn restart(cluster: &mut Cluster, providers: &[&Value]) {
 async fn rotates_secret_encryption_keys() {
     const SECRET: &str = "/api/v1/namespaces/a/secrets/s";
     let key = |number: u8| json!({"name": format!("key{number}"), "secret": STANDARD.encode([number; 32])});
-    let mut former = json!({"identity": {}});
+    let mut previous = json!({"identity": {}});
     let mut cluster = Cluster::new();
     cluster.start_store();
-    restart(&mut cluster, &[&former]).await;
+    restart(&mut cluster, &[&previous]).await;
     cluster.namespace("a").await;
     let secret = json!({"metadata": {"name": "s"}, "data": {"word": "aGlkZGVu"}});
     cluster.post("/api/v1/namespaces/a/secrets", &secret).await;
@@ -37,13 +37,13 @@ async fn rotates_secret_encryption_keys() {
         (json!({"identity": {}}), "{"),
         (json!({"aesgcm": {"keys": [key(4)]}}), "k8s:enc:aesgcm:v1:key4:"),
     ] {
-        restart(&mut cluster, &[&provider, &former]).await;
+        restart(&mut cluster, &[&provider, &previous]).await;
         assert!(!cluster.rewrite(&format!("{SECRET}?dryRun=All")).await);
         assert!(cluster.rewrite(SECRET).await && !cluster.rewrite(SECRET).await, "{prefix}");
         assert!(cluster.stored("/registry/secrets/a/s").await.starts_with(prefix.as_bytes()), "{prefix}");
-        former = provider;
+        previous = provider;
     }
-    restart(&mut cluster, &[&former]).await;
+    restart(&mut cluster, &[&previous]).await;
     assert_eq!(cluster.get(SECRET).await.json()["data"], secret["data"]);
 }
 
@@ -61,8 +61,9 @@ async fn undecryptable_secret_needs_unsafe_delete_permission() {
     }
     let rule = json!({"apiGroups": [""], "resources": ["secrets"], "verbs": ["delete"]});
     cluster.grant("alice", &rule).await;
-    let forced = |path: &str| format!("{SECRETS}{path}ignoreStoreReadErrorWithClusterBreakingPotential=true");
-    let rejected = cluster.send("DELETE", &forced("/lost?"), &[("impersonate-user", "alice")], "").await;
+    let unsafe_delete_path =
+        |path: &str| format!("{SECRETS}{path}ignoreStoreReadErrorWithClusterBreakingPotential=true");
+    let rejected = cluster.send("DELETE", &unsafe_delete_path("/lost?"), &[("impersonate-user", "alice")], "").await;
     assert!(
         rejected.message().contains(r#"not permitted to do "unsafe-delete-ignore-read-errors""#),
         "{}",
@@ -78,7 +79,7 @@ async fn undecryptable_secret_needs_unsafe_delete_permission() {
         ("/lost?", 200),
     ] {
         assert_eq!(cluster.get(SECRETS).await.status, 500, "before {path}");
-        assert_eq!(cluster.delete(&forced(path)).await.status, status, "{path}");
+        assert_eq!(cluster.delete(&unsafe_delete_path(path)).await.status, status, "{path}");
     }
     assert_eq!(cluster.get(SECRETS).await.json()["items"][0]["metadata"]["name"], "kept");
 }
@@ -88,29 +89,29 @@ async fn undecryptable_secret_needs_unsafe_delete_permission() {
 async fn custom_resources_move_to_new_defaults_and_a_new_storage_version() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    cluster.post(DEFINITIONS, &definition(&json!({"type": "integer"}))).await;
-    served(&cluster).await;
+    cluster.post(CRDS, &crd(&json!({"type": "integer"}))).await;
+    wait_until_served(&cluster).await;
     cluster.post(CRONTABS, &json!({"metadata": {"name": "x"}, "spec": {"image": "i"}})).await;
     let object = format!("{CRONTABS}/x");
     assert!(!cluster.rewrite(&object).await);
 
     let version = |name: &str, storage: bool| {
-        let schema = &definition(&json!({"type": "integer", "default": 1}))["spec"]["versions"][0]["schema"];
+        let schema = &crd(&json!({"type": "integer", "default": 1}))["spec"]["versions"][0]["schema"];
         json!({"name": name, "served": true, "storage": storage, "schema": schema})
     };
-    let change =
-        async |versions: Value| cluster.merge(DEFINITION, &json!({"spec": {"versions": versions}})).await.status;
+    let set_versions =
+        async |versions: Value| cluster.merge(CRD, &json!({"spec": {"versions": versions}})).await.status;
     let migrate = async || -> Value {
         cluster.wait_for("a write", async || cluster.rewrite(&object).await.then_some(())).await;
         assert!(!cluster.rewrite(&object).await);
         serde_json::from_slice(&cluster.stored("/registry/stable.example.com/crontabs/a/x").await).unwrap()
     };
-    assert_eq!(change(json!([version("v1", true)])).await, 200);
+    assert_eq!(set_versions(json!([version("v1", true)])).await, 200);
     assert_eq!(migrate().await["spec"]["replicas"], 1);
-    assert_eq!(change(json!([version("v1", false), version("v2", true)])).await, 200);
+    assert_eq!(set_versions(json!([version("v1", false), version("v2", true)])).await, 200);
     assert_eq!(migrate().await["apiVersion"], "stable.example.com/v2");
 
-    assert_eq!(change(json!([version("v2", true)])).await, 422);
-    cluster.merge(&format!("{DEFINITION}/status"), &json!({"status": {"storedVersions": ["v2"]}})).await;
-    assert_eq!(change(json!([version("v2", true)])).await, 200);
+    assert_eq!(set_versions(json!([version("v2", true)])).await, 422);
+    cluster.merge(&format!("{CRD}/status"), &json!({"status": {"storedVersions": ["v2"]}})).await;
+    assert_eq!(set_versions(json!([version("v2", true)])).await, 200);
 }

@@ -4,90 +4,92 @@ use serde_json::json;
 
 use crate::harness::{Cluster, TestResponse};
 
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const NESTS: &str = "/apis/example.com/v1/nests";
-const FREE: &str = r#"{"type":"object","x-kubernetes-preserve-unknown-fields":true}"#;
+const FREEFORM_SCHEMA: &str = r#"{"type":"object","x-kubernetes-preserve-unknown-fields":true}"#;
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
 /// Close to the maximum depth that can be stored.
-const DEEP: usize = 990;
+const DEPTH: usize = 990;
 
 /// Builds strings, because a test's stack is too small for such trees.
 fn nested(open: &str, inner: &str, close: &str, depth: usize) -> String {
     format!("{}{inner}{}", open.repeat(depth), close.repeat(depth))
 }
 
-fn maps(inner: &str, depth: usize) -> String {
+fn nested_maps(inner: &str, depth: usize) -> String {
     nested(r#"{"a":"#, inner, "}", depth)
 }
 
-fn nest(name: &str, spec: &str) -> String {
+fn nest_object(name: &str, spec: &str) -> String {
     format!(r#"{{"apiVersion":"example.com/v1","kind":"Nest","metadata":{{"name":"{name}"}},"spec":{spec}}}"#)
 }
 
-async fn define(cluster: &Cluster, spec: &str) {
+async fn create_crd(cluster: &Cluster, spec_schema: &str) {
     let schema = json!({"openAPIV3Schema": {"type": "object", "properties": {"spec": "SPEC"}}});
-    let definition = json!({"metadata": {"name": "nests.example.com"}, "spec": {
+    let crd = json!({"metadata": {"name": "nests.example.com"}, "spec": {
         "group": "example.com", "scope": "Cluster", "names": {"plural": "nests", "kind": "Nest"},
         "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
     }});
-    is(201, &cluster.send("POST", DEFINITIONS, &[], definition.to_string().replace("\"SPEC\"", spec)).await);
+    assert_status(201, &cluster.send("POST", CRDS, &[], crd.to_string().replace("\"SPEC\"", spec_schema)).await);
     cluster.wait_for("the kind is served", || async { (cluster.get(NESTS).await.status == 200).then_some(()) }).await;
 }
 
-async fn patch(cluster: &Cluster, name: &str, form: &str, body: &str) -> TestResponse {
-    let force = if form == APPLY { "&force=true" } else { "" };
-    cluster.send("PATCH", &format!("{NESTS}/{name}?fieldManager=m{force}"), &[("content-type", form)], body).await
+async fn patch(cluster: &Cluster, name: &str, content_type: &str, body: &str) -> TestResponse {
+    let force = if content_type == APPLY { "&force=true" } else { "" };
+    cluster
+        .send("PATCH", &format!("{NESTS}/{name}?fieldManager=m{force}"), &[("content-type", content_type)], body)
+        .await
 }
 
 #[track_caller]
-fn is(status: u16, response: &TestResponse) {
+fn assert_status(status: u16, response: &TestResponse) {
     assert_eq!(response.status, status, "{:.400}", response.text);
 }
 
 #[tokio::test]
 async fn deep_object_survives_updates_and_a_restart() {
     let mut cluster = Cluster::start().await;
-    define(&cluster, FREE).await;
-    is(201, &cluster.send("POST", NESTS, &[], nest("x", &maps("1", DEEP))).await);
-    is(200, &patch(&cluster, "x", MERGE, &nest("x", &maps("2", DEEP))).await);
-    is(200, &patch(&cluster, "x", APPLY, &nest("x", &maps("3", DEEP))).await);
-    let replace = json!([{"op": "replace", "path": format!("/spec{}", "/a".repeat(DEEP)), "value": "innermost"}]);
-    is(200, &patch(&cluster, "x", "application/json-patch+json", &replace.to_string()).await);
+    create_crd(&cluster, FREEFORM_SCHEMA).await;
+    assert_status(201, &cluster.send("POST", NESTS, &[], nest_object("x", &nested_maps("1", DEPTH))).await);
+    assert_status(200, &patch(&cluster, "x", MERGE, &nest_object("x", &nested_maps("2", DEPTH))).await);
+    assert_status(200, &patch(&cluster, "x", APPLY, &nest_object("x", &nested_maps("3", DEPTH))).await);
+    let replace = json!([{"op": "replace", "path": format!("/spec{}", "/a".repeat(DEPTH)), "value": "innermost"}]);
+    assert_status(200, &patch(&cluster, "x", "application/json-patch+json", &replace.to_string()).await);
 
     cluster.kill_api();
     cluster.start_api(&[]);
     cluster.ready().await;
-    let read = cluster.get(&format!("{NESTS}/x")).await;
-    assert!(read.text.contains(&maps("\"innermost\"", DEEP)), "{:.400}", read.text);
-    is(200, &cluster.send("PUT", &format!("{NESTS}/x"), &[], &read.text).await);
-    for (accept, rendered) in [
+    let fetched = cluster.get(&format!("{NESTS}/x")).await;
+    assert!(fetched.text.contains(&nested_maps("\"innermost\"", DEPTH)), "{:.400}", fetched.text);
+    assert_status(200, &cluster.send("PUT", &format!("{NESTS}/x"), &[], &fetched.text).await);
+    for (accept, expected) in [
         ("application/yaml", r#"{"a": "innermost"}"#),
         ("application/json;as=Table;g=meta.k8s.io;v=v1", "innermost"),
         ("application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1", "f:a"),
     ] {
         let list = cluster.send("GET", &format!("{NESTS}?includeObject=Object"), &[("accept", accept)], "").await;
-        assert!(list.text.contains(rendered), "{accept}: {:.400}", list.text);
+        assert!(list.text.contains(expected), "{accept}: {:.400}", list.text);
     }
-    is(200, &cluster.delete(&format!("{NESTS}/x")).await);
+    assert_status(200, &cluster.delete(&format!("{NESTS}/x")).await);
 }
 
 #[tokio::test]
 async fn every_verb_rejects_excessive_depth() {
     let cluster = Cluster::start().await;
-    define(&cluster, FREE).await;
-    is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
+    create_crd(&cluster, FREEFORM_SCHEMA).await;
+    assert_status(201, &cluster.send("POST", NESTS, &[], nest_object("x", "{}")).await);
     let before = cluster.get(NESTS).await.json()["items"].take();
     // The first depth exceeds the limit only with its managed fields.
     for depth in [997, 1001, 9_000, 100_000] {
-        let spec = maps("1", depth);
-        let yaml = format!("---\n{}", nest("y", &spec));
+        let spec = nested_maps("1", depth);
+        let yaml = format!("---\n{}", nest_object("y", &spec));
         for rejected in [
-            cluster.send("POST", NESTS, &[], nest("y", &spec)).await,
+            cluster.send("POST", NESTS, &[], nest_object("y", &spec)).await,
             cluster.send("POST", NESTS, &[("content-type", "application/yaml")], &yaml).await,
             patch(&cluster, "y", APPLY, &yaml).await,
-            patch(&cluster, "x", APPLY, &nest("x", &spec)).await,
-            patch(&cluster, "x", MERGE, &nest("x", &spec)).await,
+            patch(&cluster, "x", APPLY, &nest_object("x", &spec)).await,
+            patch(&cluster, "x", MERGE, &nest_object("x", &spec)).await,
         ] {
             assert!([400, 422].contains(&rejected.status), "{depth}: {:.400}", rejected.text);
         }
@@ -101,14 +103,14 @@ async fn deep_schema_with_a_deep_rule_validates_and_is_published() {
     let cluster = Cluster::start().await;
     let rule = json!({"rule": nested("(", "self > 1", ")", 240), "message": "too small"});
     let leaf = json!({"type": "integer", "x-kubernetes-validations": [rule]}).to_string();
-    define(&cluster, &nested(r#"{"type":"object","properties":{"a":"#, &leaf, "}}", LEVELS)).await;
-    is(201, &cluster.send("POST", NESTS, &[], nest("x", &maps("2", LEVELS))).await);
-    let rejected = patch(&cluster, "x", APPLY, &nest("x", &maps("1", LEVELS))).await;
+    create_crd(&cluster, &nested(r#"{"type":"object","properties":{"a":"#, &leaf, "}}", LEVELS)).await;
+    assert_status(201, &cluster.send("POST", NESTS, &[], nest_object("x", &nested_maps("2", LEVELS))).await);
+    let rejected = patch(&cluster, "x", APPLY, &nest_object("x", &nested_maps("1", LEVELS))).await;
     assert!(rejected.message().ends_with("too small"), "{:.400}", rejected.text);
     for (path, accept) in [
         ("/openapi/v3/apis/example.com/v1", "application/json"),
         ("/openapi/v2", "application/com.github.proto-openapi.spec.v2@v1.0+protobuf"),
-        (DEFINITIONS, "application/vnd.kubernetes.protobuf"),
+        (CRDS, "application/vnd.kubernetes.protobuf"),
     ] {
         assert!(cluster.send("GET", path, &[("accept", accept)], "").await.text.contains("too small"), "{path}");
     }
@@ -117,36 +119,44 @@ async fn deep_schema_with_a_deep_rule_validates_and_is_published() {
 #[tokio::test]
 async fn pretty_printing_does_not_inflate_deep_wide_objects() {
     let cluster = Cluster::start().await;
-    define(&cluster, FREE).await;
+    create_crd(&cluster, FREEFORM_SCHEMA).await;
     let wide = json!({"lines": "a\n".repeat(5000), "list": vec![1; 5000]}).to_string();
-    let created = cluster.send("POST", NESTS, &[], nest("x", &maps(&wide, 200))).await;
-    for form in ["application/json", "application/yaml"] {
-        let read = cluster.send("GET", &format!("{NESTS}/x?pretty=true"), &[("accept", form)], "").await;
-        assert!(read.text.len() < 2 * created.text.len(), "{form}: {}", read.text.len());
-        let unchanged = cluster.send("PUT", &format!("{NESTS}/x"), &[("content-type", form)], &read.text).await;
-        assert!(unchanged.text == created.text, "{form}: {:.400}", unchanged.text);
+    let created = cluster.send("POST", NESTS, &[], nest_object("x", &nested_maps(&wide, 200))).await;
+    for content_type in ["application/json", "application/yaml"] {
+        let fetched = cluster.send("GET", &format!("{NESTS}/x?pretty=true"), &[("accept", content_type)], "").await;
+        assert!(fetched.text.len() < 2 * created.text.len(), "{content_type}: {}", fetched.text.len());
+        let unchanged =
+            cluster.send("PUT", &format!("{NESTS}/x"), &[("content-type", content_type)], &fetched.text).await;
+        assert!(unchanged.text == created.text, "{content_type}: {:.400}", unchanged.text);
     }
 }
 
 #[tokio::test]
 async fn long_and_duplicate_keys_use_little_memory() {
     let cluster = Cluster::start().await;
-    define(&cluster, FREE).await;
-    is(201, &cluster.send("POST", NESTS, &[], nest("x", "{}")).await);
-    let idle = cluster.peak_memory();
+    create_crd(&cluster, FREEFORM_SCHEMA).await;
+    assert_status(201, &cluster.send("POST", NESTS, &[], nest_object("x", "{}")).await);
+    let baseline = cluster.peak_memory();
     let fields: Vec<String> = (0..5000).map(|n| format!(r#""{n}":1,"{n}":1"#)).collect();
     let wide = format!(r#"{{"{}":{{{}}}}}"#, "k".repeat(100_000), fields.join(","));
-    is(413, &cluster.send("POST", NESTS, &[], nest("y", &wide)).await);
-    is(413, &patch(&cluster, "x", MERGE, &nest("x", &wide)).await);
-    is(413, &patch(&cluster, "x", APPLY, &nest("x", &json!({"k".repeat(100_000): vec![1; 5000]}).to_string())).await);
+    assert_status(413, &cluster.send("POST", NESTS, &[], nest_object("y", &wide)).await);
+    assert_status(413, &patch(&cluster, "x", MERGE, &nest_object("x", &wide)).await);
+    assert_status(
+        413,
+        &patch(&cluster, "x", APPLY, &nest_object("x", &json!({"k".repeat(100_000): vec![1; 5000]}).to_string())).await,
+    );
 
     // The decoded object is small; only its text is large.
-    let hidden = format!(r#"{{"a":{wide},"a":1}}"#);
-    is(201, &cluster.send("POST", NESTS, &[], nest("y", &hidden)).await);
+    let shadowed = format!(r#"{{"a":{wide},"a":1}}"#);
+    assert_status(201, &cluster.send("POST", NESTS, &[], nest_object("y", &shadowed)).await);
     let copies: Vec<String> =
         (0..10).map(|n| format!(r#"{{"op":"copy","from":"/spec","path":"/spec/{n}"}}"#)).collect();
-    let rejected = r#"{"op":"add","path":"/metadata/labels","value":1}"#;
-    let doubling = format!(r#"[{{"op":"add","path":"/spec/a","value":{hidden}}},{},{rejected}]"#, copies.join(","));
-    is(422, &patch(&cluster, "x", "application/json-patch+json", &doubling).await);
-    assert!(cluster.peak_memory() < idle + 200, "{idle} MiB became {} MiB", cluster.peak_memory());
+    let invalid_op = r#"{"op":"add","path":"/metadata/labels","value":1}"#;
+    let doubling = format!(r#"[{{"op":"add","path":"/spec/a","value":{shadowed}}},{},{invalid_op}]"#, copies.join(","));
+    assert_status(422, &patch(&cluster, "x", "application/json-patch+json", &doubling).await);
+    assert!(
+        cluster.peak_memory() < baseline + 200,
+        "peak memory grew from {baseline} MiB to {} MiB",
+        cluster.peak_memory()
+    );
 }

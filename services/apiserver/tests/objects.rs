@@ -17,30 +17,30 @@ async fn creates_reads_updates_and_deletes_an_object() {
     assert!(created.headers.contains_key("audit-id"));
     assert!(created.headers.contains_key("traceparent"));
 
-    let x = format!("{maps}/x");
-    assert_eq!(cluster.get(&x).await.json(), object);
+    let path = format!("{maps}/x");
+    assert_eq!(cluster.get(&path).await.json(), object);
     assert_eq!(cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await.reason(), "AlreadyExists");
 
     // Unchanged: not written.
-    assert_eq!(cluster.put(&x, &object).await.version(), created.version());
+    assert_eq!(cluster.put(&path, &object).await.version(), created.version());
     let mut changed = object.clone();
     changed["data"]["k"] = json!("2");
-    let updated = cluster.put(&x, &changed).await;
+    let updated = cluster.put(&path, &changed).await;
     assert_eq!(updated.status, 200);
     assert_ne!(updated.version(), created.version());
     // Stale.
-    let stale = cluster.put(&x, &object).await;
+    let stale = cluster.put(&path, &object).await;
     assert_eq!((stale.status, stale.reason().as_str()), (409, "Conflict"));
     assert!(stale.message().contains("the object has been modified"), "{}", stale.text);
     // Without a resource version the update succeeds.
     changed["metadata"].as_object_mut().unwrap().remove("resourceVersion");
     changed["data"]["k"] = json!("3");
-    assert_eq!(cluster.put(&x, &changed).await.json()["data"]["k"], "3");
+    assert_eq!(cluster.put(&path, &changed).await.json()["data"]["k"], "3");
 
-    let gone = cluster.delete(&x).await;
-    assert_eq!((gone.status, gone.json()["status"].as_str()), (200, Some("Success")));
-    assert_eq!(cluster.get(&x).await.status, 404);
-    assert_eq!(cluster.delete(&x).await.reason(), "NotFound");
+    let deleted = cluster.delete(&path).await;
+    assert_eq!((deleted.status, deleted.json()["status"].as_str()), (200, Some("Success")));
+    assert_eq!(cluster.get(&path).await.status, 404);
+    assert_eq!(cluster.delete(&path).await.reason(), "NotFound");
 }
 
 #[tokio::test]
@@ -49,13 +49,13 @@ async fn names_are_generated_and_dry_runs_write_nothing() {
     let maps = cluster.namespace("a").await;
     let created = cluster.post(&maps, &json!({"metadata": {"generateName": "pre-"}})).await;
     assert!(created.json()["metadata"]["name"].as_str().unwrap().starts_with("pre-"));
-    let dry = cluster.post(&format!("{maps}?dryRun=All"), &json!({"metadata": {"name": "dry"}})).await;
-    assert_eq!(dry.status, 201);
+    let dry_run = cluster.post(&format!("{maps}?dryRun=All"), &json!({"metadata": {"name": "dry"}})).await;
+    assert_eq!(dry_run.status, 201);
     assert_eq!(cluster.get(&format!("{maps}/dry")).await.status, 404);
 }
 
 #[tokio::test]
-async fn patches_of_all_three_forms() {
+async fn supports_all_three_patch_types() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
     let web = json!({
@@ -68,32 +68,32 @@ async fn patches_of_all_three_forms() {
             },
         },
     });
-    let all = "/apis/apps/v1/namespaces/a/deployments";
-    let created = cluster.post(all, &web).await;
+    let deployments = "/apis/apps/v1/namespaces/a/deployments";
+    let created = cluster.post(deployments, &web).await;
     assert_eq!(created.status, 201, "{}", created.text);
     assert_eq!(created.json()["metadata"]["generation"], 1);
     assert_eq!(created.json()["spec"]["replicas"], 1);
-    let one = format!("{all}/web");
+    let path = format!("{deployments}/web");
 
     let strategic = json!({"spec": {"template": {"spec": {"containers": [{"name": "c2", "image": "i:2"}]}}}});
     let patched = cluster
-        .send("PATCH", &one, &[("content-type", "application/strategic-merge-patch+json")], &strategic.to_string())
+        .send("PATCH", &path, &[("content-type", "application/strategic-merge-patch+json")], &strategic.to_string())
         .await;
     assert_eq!(patched.status, 200, "{}", patched.text);
     let containers = &patched.json()["spec"]["template"]["spec"]["containers"];
     assert_eq!((containers[0]["image"].as_str(), containers[1]["image"].as_str()), (Some("i:1"), Some("i:2")));
     assert_eq!(patched.json()["metadata"]["generation"], 2);
 
-    assert_eq!(cluster.merge(&one, &json!({"spec": {"replicas": 3}})).await.json()["spec"]["replicas"], 3);
+    assert_eq!(cluster.merge(&path, &json!({"spec": {"replicas": 3}})).await.json()["spec"]["replicas"], 3);
     let json_patch = json!([{"op": "replace", "path": "/spec/replicas", "value": 4}]);
     let patched =
-        cluster.send("PATCH", &one, &[("content-type", "application/json-patch+json")], &json_patch.to_string()).await;
+        cluster.send("PATCH", &path, &[("content-type", "application/json-patch+json")], &json_patch.to_string()).await;
     assert_eq!(patched.json()["spec"]["replicas"], 4);
 
     // The status changes only through its subresource, which does not increment the generation.
-    let ignored = cluster.merge(&one, &json!({"status": {"replicas": 9}})).await;
+    let ignored = cluster.merge(&path, &json!({"status": {"replicas": 9}})).await;
     assert_ne!(ignored.json()["status"]["replicas"], 9);
-    let status = cluster.merge(&format!("{one}/status"), &json!({"status": {"replicas": 9}})).await;
+    let status = cluster.merge(&format!("{path}/status"), &json!({"status": {"replicas": 9}})).await;
     assert_eq!(status.json()["status"]["replicas"], 9, "{}", status.text);
     assert_eq!(status.json()["metadata"]["generation"], 4);
 }
@@ -111,7 +111,7 @@ async fn secrets_are_encrypted_in_the_store() {
         trireme_proto::etcdserverpb::RangeRequest { key: "/registry/secrets/a/s".into(), ..Default::default() };
     let stored = cluster.store().await.range(request).await.unwrap().into_inner().kvs.remove(0);
     assert!(stored.value.starts_with(b"k8s:enc:aesgcm:v1:key1:"));
-    assert!(!stored.value.windows(8).any(|part| part == b"aHVudGVy"));
+    assert!(!stored.value.windows(8).any(|window| window == b"aHVudGVy"));
 }
 
 #[tokio::test]
@@ -132,7 +132,7 @@ async fn keys_and_values_match_upstream() {
     );
 }
 
-/// As Kubernetes 1.37.2 responded for Pods: their creator plays no part in the quota's status.
+/// As in Kubernetes 1.37.2 for Pods: the creator does not become a manager of the quota's status.
 #[tokio::test]
 async fn api_server_manages_quota_usage_fields() {
     let cluster = Cluster::start().await;
@@ -142,28 +142,28 @@ async fn api_server_manages_quota_usage_fields() {
         cluster.post(quotas, &json!({"metadata": {"name": "q"}, "spec": {"hard": {"configmaps": "2"}}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let quota = format!("{quotas}/q");
-    let counted = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
-    let counted = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &counted).await;
-    assert_eq!(counted.status, 200, "{}", counted.text);
+    let updated = json!({"status": {"hard": {"configmaps": "2"}, "used": {"configmaps": "1"}}});
+    let updated = cluster.merge(&format!("{quota}/status?fieldManager=counter"), &updated).await;
+    assert_eq!(updated.status, 200, "{}", updated.text);
     // This returns once the quota is in the cache that admission reads.
-    assert_eq!(cluster.get(&format!("{quota}?resourceVersion={}", counted.version())).await.status, 200);
+    assert_eq!(cluster.get(&format!("{quota}?resourceVersion={}", updated.version())).await.status, 200);
     let created = cluster.post(&format!("{maps}?fieldManager=me"), &json!({"metadata": {"name": "x"}})).await;
     assert_eq!(created.status, 201, "{}", created.text);
 
     let charged = cluster.get(&quota).await.json();
     assert_eq!(charged["status"]["used"]["configmaps"], "2");
-    let managers = charged["metadata"]["managedFields"].as_array().unwrap();
+    let managed_fields = charged["metadata"]["managedFields"].as_array().unwrap();
     let fields = |name: &str| {
-        let entry = managers.iter().find(|entry| entry["manager"] == name && entry["subresource"] == "status");
+        let entry = managed_fields.iter().find(|entry| entry["manager"] == name && entry["subresource"] == "status");
         entry.map(|entry| entry["fieldsV1"].clone())
     };
     assert_eq!(fields("kube-apiserver"), Some(json!({"f:status": {"f:used": {"f:configmaps": {}}}})));
-    let left = json!({"f:status": {"f:hard": {".": {}, "f:configmaps": {}}, "f:used": {}}});
-    assert_eq!(fields("counter"), Some(left));
+    let remaining = json!({"f:status": {"f:hard": {".": {}, "f:configmaps": {}}, "f:used": {}}});
+    assert_eq!(fields("counter"), Some(remaining));
     assert_eq!(fields("me"), None);
 }
 
-/// As Kubernetes 1.37.2 responded: it distinguishes an empty list from nil only when rejecting.
+/// Kubernetes 1.37.2 distinguishes an empty list from nil only during validation.
 #[tokio::test]
 async fn empty_lists_are_validated_but_not_stored() {
     let cluster = Cluster::start().await;
@@ -186,20 +186,20 @@ async fn empty_lists_are_validated_but_not_stored() {
     assert!(!created.text.contains("rules"), "{}", created.text);
 }
 
-/// As Kubernetes 1.37.2 responded: it stores the data's raw text, which a patch re-encodes.
+/// Kubernetes 1.37.2 stores the data's raw text, which a patch re-encodes.
 #[tokio::test]
 async fn controller_revision_data_is_stored_verbatim() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    let all = "/apis/apps/v1/namespaces/a/controllerrevisions";
+    let revisions = "/apis/apps/v1/namespaces/a/controllerrevisions";
     let revision = |name: &str, data: &str| {
         format!("{{\"metadata\": {{\"name\": \"{name}\"}}, \"revision\": 1, \"data\": {data}}}")
     };
     let label = json!({"metadata": {"labels": {"x": "y"}}});
     let reason = "ControllerRevision.apps \"web\" is invalid: data: Invalid value: {\"a\":1}: field is immutable";
 
-    let (web, spaced) = (format!("{all}/web"), revision("web", "{\"a\": 1}"));
-    assert_eq!(cluster.send("POST", all, &[], &spaced).await.status, 201);
+    let (web, spaced) = (format!("{revisions}/web"), revision("web", "{\"a\": 1}"));
+    assert_eq!(cluster.send("POST", revisions, &[], &spaced).await.status, 201);
     let put = cluster.send("PUT", &web, &[], &spaced).await;
     assert_eq!((put.status, &put.json()["data"]), (200, &json!({"a": 1})), "{}", put.text);
     let rewritten = cluster.send("PUT", &web, &[], &revision("web", "{\"a\":1}")).await;
@@ -208,8 +208,8 @@ async fn controller_revision_data_is_stored_verbatim() {
     assert_eq!((patched.status, patched.message().as_str()), (422, reason));
 
     // JSON written by Go has no whitespace, so it can be patched.
-    assert_eq!(cluster.send("POST", all, &[], &revision("go", "{\"b\":1,\"a\":\"< >\"}")).await.status, 201);
-    let patched = cluster.merge(&format!("{all}/go"), &label).await;
+    assert_eq!(cluster.send("POST", revisions, &[], &revision("go", "{\"b\":1,\"a\":\"< >\"}")).await.status, 201);
+    let patched = cluster.merge(&format!("{revisions}/go"), &label).await;
     assert_eq!(patched.status, 200, "{}", patched.text);
 }
 
@@ -219,8 +219,8 @@ async fn oversized_object_is_stored_without_managed_fields() {
     let maps = cluster.namespace("a").await;
     let data: serde_json::Value = (0..4000).map(|n| (format!("{n:0>220}"), "")).collect();
     let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "x"}, "data": data});
-    let form = [("content-type", "application/apply-patch+yaml")];
-    let applied = cluster.send("PATCH", &format!("{maps}/x?fieldManager=m"), &form, map.to_string()).await;
+    let content_type = [("content-type", "application/apply-patch+yaml")];
+    let applied = cluster.send("PATCH", &format!("{maps}/x?fieldManager=m"), &content_type, map.to_string()).await;
     assert_eq!((applied.status, applied.message().as_str()), (500, "etcdserver: request is too large"));
     let created = cluster.post(&maps, &map).await;
     assert_eq!((created.status, created.json()["metadata"].get("managedFields")), (201, None));

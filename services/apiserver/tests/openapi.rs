@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use crate::harness::Cluster;
 
-const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 const FOOS: &str = "foos.example.com";
-const SWAGGER: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
+const SWAGGER_PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
 
 /// The definition of upstream's test "works for CRD with validation schema".
-fn definition(versions: &[&str]) -> Value {
+fn crd(versions: &[&str]) -> Value {
     let bar = json!({"type": "object", "required": ["name"], "properties": {
         "name": {"description": "Name of Bar.", "type": "string"},
         "age": {"description": "Age of Bar.", "type": "string"},
@@ -35,34 +35,34 @@ async fn swagger(cluster: &Cluster) -> Value {
     cluster.get("/openapi/v2").await.json()
 }
 
-async fn defined(cluster: &Cluster, name: &str, wanted: bool) -> Value {
+async fn wait_for_definition(cluster: &Cluster, name: &str, should_exist: bool) -> Value {
     let poll = async || {
         let definition = swagger(cluster).await["definitions"][name].take();
-        (definition.is_object() == wanted).then_some(definition)
+        (definition.is_object() == should_exist).then_some(definition)
     };
     cluster.wait_for("the definition", poll).await
 }
 
 #[tokio::test]
-async fn documents_follow_definitions() {
+async fn documents_track_crd_changes() {
     let cluster = Cluster::start().await;
     let before = swagger(&cluster).await;
-    let created = cluster.post(DEFINITIONS, &definition(&["v1", "v2"])).await;
+    let created = cluster.post(CRDS, &crd(&["v1", "v2"])).await;
     assert_eq!(created.status, 201, "{}", created.text);
-    let mut published = defined(&cluster, "com.example.v1.Foo", true).await;
-    defined(&cluster, "com.example.v2.Foo", true).await;
+    let mut published = wait_for_definition(&cluster, "com.example.v1.Foo", true).await;
+    wait_for_definition(&cluster, "com.example.v2.Foo", true).await;
     // Compare as upstream's test does: apart from the common properties, the schema is as it was written.
     let properties = published["properties"].as_object_mut().unwrap();
     properties.retain(|name, _| !matches!(name.as_str(), "apiVersion" | "kind" | "metadata"));
     published.as_object_mut().unwrap().remove("x-kubernetes-group-version-kind");
-    assert_eq!(published, definition(&["v1"])["spec"]["versions"][0]["schema"]["openAPIV3Schema"]);
+    assert_eq!(published, crd(&["v1"])["spec"]["versions"][0]["schema"]["openAPIV3Schema"]);
 
     let index = cluster.get("/openapi/v3").await.json();
     let url = index["paths"]["apis/example.com/v1"]["serverRelativeURL"].as_str().unwrap();
     let document = cluster.get(url).await.json();
-    let own = &document["components"]["schemas"]["com.example.v1.Foo"];
+    let schema = &document["components"]["schemas"]["com.example.v1.Foo"];
     assert_eq!(
-        own["x-kubernetes-group-version-kind"],
+        schema["x-kubernetes-group-version-kind"],
         json!([{"group": "example.com", "kind": "Foo", "version": "v1"}])
     );
     let patch = &document["paths"]["/apis/example.com/v1/namespaces/{namespace}/foos/{name}"]["patch"];
@@ -70,18 +70,18 @@ async fn documents_follow_definitions() {
     assert!(document["components"]["schemas"]["io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"].is_object());
 
     // A version that is no longer served disappears, and the other remains.
-    let mut versions = definition(&["v1", "v2"])["spec"]["versions"].take();
+    let mut versions = crd(&["v1", "v2"])["spec"]["versions"].take();
     versions[1]["served"] = json!(false);
-    cluster.merge(&format!("{DEFINITIONS}/{FOOS}"), &json!({"spec": {"versions": versions}})).await;
-    defined(&cluster, "com.example.v2.Foo", false).await;
-    defined(&cluster, "com.example.v1.Foo", true).await;
+    cluster.merge(&format!("{CRDS}/{FOOS}"), &json!({"spec": {"versions": versions}})).await;
+    wait_for_definition(&cluster, "com.example.v2.Foo", false).await;
+    wait_for_definition(&cluster, "com.example.v1.Foo", true).await;
     assert_eq!(cluster.get("/openapi/v3/apis/example.com/v2").await.status, 404);
-    cluster.delete(&format!("{DEFINITIONS}/{FOOS}")).await;
-    defined(&cluster, "com.example.v1.Foo", false).await;
-    assert!(swagger(&cluster).await == before, "nothing is left");
+    cluster.delete(&format!("{CRDS}/{FOOS}")).await;
+    wait_for_definition(&cluster, "com.example.v1.Foo", false).await;
+    assert!(swagger(&cluster).await == before, "the CRD's definitions should be removed");
 }
 
-/// The names in a repeatable field of a protobuf document (gnostic's `OpenAPIv2.proto`).
+/// The definition names in a protobuf document (gnostic's `OpenAPIv2.proto`).
 #[derive(Clone, PartialEq, prost::Message)]
 struct Document {
     #[prost(message, optional, tag = "9")]
@@ -91,11 +91,11 @@ struct Document {
 #[derive(Clone, PartialEq, prost::Message)]
 struct Definitions {
     #[prost(message, repeated, tag = "1")]
-    all: Vec<Named>,
+    all: Vec<NamedSchema>,
 }
 
 #[derive(Clone, PartialEq, prost::Message)]
-struct Named {
+struct NamedSchema {
     #[prost(string, tag = "1")]
     name: String,
 }
@@ -103,25 +103,25 @@ struct Named {
 #[tokio::test]
 async fn protobuf_has_the_same_definitions() {
     let cluster = Cluster::start().await;
-    cluster.post(DEFINITIONS, &definition(&["v1"])).await;
-    defined(&cluster, "com.example.v1.Foo", true).await;
-    let encoded = cluster.bytes("/openapi/v2", &[("accept", SWAGGER)]).await;
+    cluster.post(CRDS, &crd(&["v1"])).await;
+    wait_for_definition(&cluster, "com.example.v1.Foo", true).await;
+    let encoded = cluster.bytes("/openapi/v2", &[("accept", SWAGGER_PROTOBUF)]).await;
     let document = Document::decode(&*encoded).unwrap();
-    let mut names: Vec<String> = document.definitions.unwrap().all.into_iter().map(|named| named.name).collect();
+    let mut names: Vec<String> = document.definitions.unwrap().all.into_iter().map(|entry| entry.name).collect();
     names.sort();
     let json = swagger(&cluster).await;
-    let wanted: Vec<&String> = json["definitions"].as_object().unwrap().keys().collect();
-    assert_eq!(names.iter().collect::<Vec<_>>(), wanted);
+    let expected: Vec<&String> = json["definitions"].as_object().unwrap().keys().collect();
+    assert_eq!(names.iter().collect::<Vec<_>>(), expected);
 }
 
 #[tokio::test]
 async fn kubectl_explains_and_validates_custom_resources() {
     let cluster = Cluster::start().await;
     cluster.namespace("a").await;
-    cluster.post(DEFINITIONS, &definition(&["v1"])).await;
-    defined(&cluster, "com.example.v1.Foo", true).await;
+    cluster.post(CRDS, &crd(&["v1"])).await;
+    wait_for_definition(&cluster, "com.example.v1.Foo", true).await;
     // The lines that upstream's test expects.
-    for (what, lines) in [
+    for (field, lines) in [
         ("foos", ["Foo CRD for Testing", "apiVersion\t<string>", "Specification of Foo"]),
         (
             "foos.metadata",
@@ -129,11 +129,11 @@ async fn kubectl_explains_and_validates_custom_resources() {
         ),
         ("foos.spec.bars", ["List of Bars and their specs", "bazs\t<[]string>", "Name of Bar"]),
     ] {
-        let reported = cluster.kubectl(&["explain", what], "").ok().unwrap();
-        assert!(lines.iter().all(|line| reported.contains(line)), "{what}: {reported}");
+        let output = cluster.kubectl(&["explain", field], "").ok().unwrap();
+        assert!(lines.iter().all(|line| output.contains(line)), "{field}: {output}");
     }
-    let reported = cluster.kubectl(&["explain", "foos.spec.bars2"], "").stderr;
-    assert!(reported.contains("field \"bars2\" does not exist"), "{reported}");
+    let stderr = cluster.kubectl(&["explain", "foos.spec.bars2"], "").stderr;
+    assert!(stderr.contains("field \"bars2\" does not exist"), "{stderr}");
     let foo = |spec: Value| json!({"apiVersion": "example.com/v1", "kind": "Foo", "metadata": {"name": "f", "namespace": "a"}, "spec": spec});
     for verb in ["create", "apply"] {
         let rejected = cluster.kubectl(&[verb, "-f", "-"], &foo(json!({"foo": true})).to_string()).stderr;

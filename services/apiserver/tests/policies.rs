@@ -8,34 +8,34 @@ use crate::hook::Hook;
 const GROUP: &str = "/apis/admissionregistration.k8s.io/v1";
 
 /// Binds a policy to the writes in a namespace, and waits until it takes effect.
-async fn enforce(cluster: &Cluster, sort: &str, name: &str, spec: Value, bound: Value) {
+async fn enforce(cluster: &Cluster, phase: &str, name: &str, policy_spec: Value, binding_spec: Value) {
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["CREATE", "UPDATE"], "resources": ["*", "*/scale"]});
     let mut policy = json!({"matchConstraints": {"resourceRules": [rule]}});
-    policy.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    policy.as_object_mut().unwrap().extend(policy_spec.as_object().unwrap().clone());
     let mut binding = json!({"policyName": name});
-    if sort == "validating" {
+    if phase == "validating" {
         binding["validationActions"] = json!(["Deny"]);
     }
-    binding.as_object_mut().unwrap().extend(bound.as_object().unwrap().clone());
+    binding.as_object_mut().unwrap().extend(binding_spec.as_object().unwrap().clone());
     for (resource, spec) in [("policies", policy), ("policybindings", binding)] {
         let created = cluster
-            .post(&format!("{GROUP}/{sort}admission{resource}"), &json!({"metadata": {"name": name}, "spec": spec}))
+            .post(&format!("{GROUP}/{phase}admission{resource}"), &json!({"metadata": {"name": name}, "spec": spec}))
             .await;
         assert_eq!(created.status, 201, "{}", created.text);
     }
 }
 
-/// Retries until the response has this status.
-async fn until(cluster: &Cluster, path: &str, object: &Value, status: u16) -> TestResponse {
+/// Retries a dry-run create until the response has this status.
+async fn create_until(cluster: &Cluster, path: &str, object: &Value, status: u16) -> TestResponse {
     let path = format!("{path}?dryRun=All");
     let poll = || async {
         let response = cluster.post(&path, object).await;
         (response.status == status).then_some(response)
     };
-    cluster.wait_for("the policy is in force", poll).await
+    cluster.wait_for("the policy takes effect", poll).await
 }
 
-fn map(name: &str, data: Value) -> Value {
+fn config_map(name: &str, data: Value) -> Value {
     json!({"metadata": {"name": name}, "data": data})
 }
 
@@ -58,11 +58,11 @@ async fn policy_denies_every_kind_of_write() {
         }]}}),
     )
     .await;
-    let rejected = until(&cluster, &maps, &map("x", json!({"n": "3"})), 422).await;
+    let rejected = create_until(&cluster, &maps, &config_map("x", json!({"n": "3"})), 422).await;
     let reason = "ValidatingAdmissionPolicy 'few' with binding 'few' denied request: 3 is too much";
     assert_eq!(rejected.message(), format!("configmaps \"x\" is forbidden: {reason}"));
     assert_eq!(rejected.json()["details"]["causes"], json!([{"message": reason}]));
-    assert_eq!(cluster.post(&maps, &map("x", json!({"n": "1"}))).await.status, 201);
+    assert_eq!(cluster.post(&maps, &config_map("x", json!({"n": "1"}))).await.status, 201);
     let rejected = cluster.merge(&format!("{maps}/x"), &json!({"data": {"n": "4"}})).await;
     assert!(rejected.message().ends_with("4 is too much"), "{}", rejected.text);
     let apply = format!("{maps}/x?fieldManager=me&force=true");
@@ -72,7 +72,7 @@ async fn policy_denies_every_kind_of_write() {
     assert!(rejected.message().ends_with("5 is too much"), "{}", rejected.text);
     // Policies do not apply to policies, so a broken one can always be deleted.
     assert_eq!(cluster.delete(&format!("{GROUP}/validatingadmissionpolicies/few")).await.status, 200);
-    let created = until(&cluster, &maps, &map("y", json!({"n": "9"})), 201).await;
+    let created = create_until(&cluster, &maps, &config_map("y", json!({"n": "9"})), 201).await;
     assert_eq!(created.json()["data"]["n"], "9");
 }
 
@@ -80,13 +80,13 @@ async fn policy_denies_every_kind_of_write() {
 async fn mutating_policy_uses_custom_params_and_a_later_policy_sees_it() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let definition = json!({"metadata": {"name": "settings.example.com"}, "spec": {
+    let crd = json!({"metadata": {"name": "settings.example.com"}, "spec": {
         "group": "example.com", "scope": "Cluster", "names": {"plural": "settings", "kind": "Setting"},
         "versions": [{"name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": {
             "type": "object", "properties": {"team": {"type": "string"}},
         }}}],
     }});
-    let created = cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &definition).await;
+    let created = cluster.post("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", &crd).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let setting =
         json!({"apiVersion": "example.com/v1", "kind": "Setting", "metadata": {"name": "own"}, "team": "red"});
@@ -101,11 +101,11 @@ async fn mutating_policy_uses_custom_params_and_a_later_policy_sees_it() {
         "mutations": [{"patchType": "ApplyConfiguration", "applyConfiguration": {"expression": label}}],
         "reinvocationPolicy": "Never",
     });
-    let bound = json!({"paramRef": {"name": "own", "parameterNotFoundAction": "Deny"}});
-    enforce(&cluster, "mutating", "label", spec, bound).await;
+    let binding_spec = json!({"paramRef": {"name": "own", "parameterNotFoundAction": "Deny"}});
+    enforce(&cluster, "mutating", "label", spec, binding_spec).await;
     let spec = json!({"validations": [{"expression": "object.metadata.labels.team != 'red'", "reason": "Forbidden"}]});
     enforce(&cluster, "validating", "no-red", spec, json!({})).await;
-    let rejected = until(&cluster, &maps, &map("x", json!({})), 403).await;
+    let rejected = create_until(&cluster, &maps, &config_map("x", json!({})), 403).await;
     assert!(
         rejected.message().ends_with("failed expression: object.metadata.labels.team != 'red'"),
         "{}",
@@ -114,7 +114,7 @@ async fn mutating_policy_uses_custom_params_and_a_later_policy_sees_it() {
     let blue = cluster.merge("/apis/example.com/v1/settings/own", &json!({"team": "blue"})).await;
     assert_eq!(blue.status, 422, "a setting has no label: {}", blue.text);
     assert_eq!(cluster.delete(&format!("{GROUP}/validatingadmissionpolicybindings/no-red")).await.status, 200);
-    let created = until(&cluster, &maps, &map("x", json!({})), 201).await;
+    let created = create_until(&cluster, &maps, &config_map("x", json!({})), 201).await;
     assert_eq!(created.json()["metadata"]["labels"], json!({"team": "red"}));
 }
 
@@ -125,7 +125,7 @@ async fn match_conditions_skip_the_webhook() {
     let hook = Hook::start(|_, _| Some(json!({"allowed": false}))).await;
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["*"], "resources": ["configmaps"]});
     let webhook = json!({
-        "name": "all.example.com", "clientConfig": hook.at("/"), "rules": [rule], "sideEffects": "None",
+        "name": "all.example.com", "clientConfig": hook.url_config("/"), "rules": [rule], "sideEffects": "None",
         "admissionReviewVersions": ["v1"],
         "matchConditions": [
             {"name": "marked", "expression": "object.metadata.?labels[?'ask'].orValue('') != 'no'"},
@@ -140,19 +140,19 @@ async fn match_conditions_skip_the_webhook() {
         )
         .await;
     assert_eq!(created.status, 201, "{}", created.text);
-    let rejected = until(&cluster, &maps, &map("x", json!({"n": "1"})), 400).await;
+    let rejected = create_until(&cluster, &maps, &config_map("x", json!({"n": "1"})), 400).await;
     assert_eq!(rejected.message(), "admission webhook \"all.example.com\" denied the request without explanation");
-    let requested = hook.requests("/").len();
-    assert_eq!(cluster.post(&maps, &map("y", json!({"n": "2"}))).await.status, 201);
-    let mut spared = map("z", json!({}));
-    spared["metadata"]["labels"] = json!({"ask": "no"});
+    let calls = hook.requests("/").len();
+    assert_eq!(cluster.post(&maps, &config_map("y", json!({"n": "2"}))).await.status, 201);
+    let mut exempt = config_map("z", json!({}));
+    exempt["metadata"]["labels"] = json!({"ask": "no"});
     assert_eq!(
-        cluster.post(&maps, &spared).await.status,
+        cluster.post(&maps, &exempt).await.status,
         201,
-        "one that does not hold decides, whatever others fail of"
+        "a false condition skips the webhook even if others fail"
     );
-    let rejected = cluster.post(&maps, &map("w", json!({"m": "1"}))).await;
+    let rejected = cluster.post(&maps, &config_map("w", json!({"m": "1"}))).await;
     let reason = "configmaps \"w\" is forbidden: expression 'object.data.n == '1'' resulted in error: no such key: n";
     assert_eq!((rejected.status, rejected.message()), (403, reason.to_owned()));
-    assert_eq!(hook.requests("/").len(), requested, "the webhook was not called again");
+    assert_eq!(hook.requests("/").len(), calls, "the webhook was not called again");
 }

@@ -9,8 +9,8 @@ const WRITERS: usize = 48;
 
 async fn apply(cluster: &Cluster, path: &str, name: &str, manager: &str) -> TestResponse {
     let body = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}, "data": {manager: "x"}});
-    let form = [("content-type", "application/apply-patch+yaml")];
-    cluster.send("PATCH", &format!("{path}?fieldManager={manager}"), &form, body.to_string()).await
+    let content_type = [("content-type", "application/apply-patch+yaml")];
+    cluster.send("PATCH", &format!("{path}?fieldManager={manager}"), &content_type, body.to_string()).await
 }
 
 /// An apply without a resourceVersion never conflicts, and one that loses the race to create updates the object
@@ -21,14 +21,14 @@ async fn concurrent_applies_create_once_and_all_persist() {
     let path = format!("{}/x", cluster.namespace("a").await);
     let managers: Vec<String> = (0..WRITERS).map(|n| format!("m{n}")).collect();
     let responses = join_all(managers.iter().map(|manager| apply(&cluster, &path, "x", manager))).await;
-    let others: Vec<u16> = responses.iter().map(|response| response.status).filter(|status| *status != 200).collect();
-    assert_eq!(others, [201]);
+    let non_ok: Vec<u16> = responses.iter().map(|response| response.status).filter(|status| *status != 200).collect();
+    assert_eq!(non_ok, [201]);
     assert_eq!(cluster.get(&path).await.json()["data"].as_object().unwrap().len(), WRITERS);
 }
 
 /// The name in the path is the one that was authorized.
 #[tokio::test]
-async fn an_apply_creates_nothing_but_what_its_path_names() {
+async fn apply_rejects_a_name_that_differs_from_the_path() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let rejected = apply(&cluster, &format!("{maps}/x"), "y", "m").await;

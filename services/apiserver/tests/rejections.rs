@@ -15,15 +15,15 @@ async fn invalid_delete_options_delete_nothing() {
     let field = |found: &str, field: &str, ty: &str| {
         format!("json: cannot unmarshal {found} into Go struct field {field} of type {ty}")
     };
-    let unknown = |kind: &str, version: &str| {
+    let unknown_kind = |kind: &str, version: &str| {
         format!("no kind \"{kind}\" is registered for version \"{version}\" in scheme \"pkg/runtime/scheme.go:111\"")
     };
-    for (body, reported) in [
+    for (body, expected) in [
         ("[]", "couldn't get version/kind; json parse error: json: cannot unmarshal array into Go value".to_owned()),
         ("5", "couldn't get version/kind; json parse error: json: cannot unmarshal number into Go value".to_owned()),
         ("x", "couldn't get version/kind; json parse error: invalid character 'x' looking for beginning".to_owned()),
-        (r#"{"kind":"Pod"}"#, unknown("Pod", "meta.k8s.io/v1")),
-        (r#"{"apiVersion":"policy/v1","kind":"Eviction"}"#, unknown("Eviction", "policy/v1")),
+        (r#"{"kind":"Pod"}"#, unknown_kind("Pod", "meta.k8s.io/v1")),
+        (r#"{"apiVersion":"policy/v1","kind":"Eviction"}"#, unknown_kind("Eviction", "policy/v1")),
         (r#"{"gracePeriodSeconds":"x"}"#, field("string", "DeleteOptions.gracePeriodSeconds", "int64")),
         (r#"{"dryRun":"All"}"#, field("string", "DeleteOptions.dryRun", "[]string")),
         (r#"{"dryRun":true}"#, field("bool", "DeleteOptions.dryRun", "[]string")),
@@ -34,13 +34,15 @@ async fn invalid_delete_options_delete_nothing() {
         for path in [format!("{maps}/x"), format!("{maps}?labelSelector=k%3Dv")] {
             let rejected = cluster.send("DELETE", &path, &[], body).await;
             assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"), "{body}: {}", rejected.text);
-            assert!(rejected.message().starts_with(&reported), "{body}: {}", rejected.text);
+            assert!(rejected.message().starts_with(&expected), "{body}: {}", rejected.text);
             assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200, "{body}");
         }
     }
-    let several = cluster.send("DELETE", &format!("{maps}/x"), &[], r#"{"dryRun":["All","y"]}"#).await;
-    assert_eq!(several.status, 422, "{}", several.text);
-    assert!(several.message().ends_with("dryRun: Unsupported value: [\"All\",\"y\"]: supported values: \"All\""));
+    let invalid_dry_run = cluster.send("DELETE", &format!("{maps}/x"), &[], r#"{"dryRun":["All","y"]}"#).await;
+    assert_eq!(invalid_dry_run.status, 422, "{}", invalid_dry_run.text);
+    assert!(
+        invalid_dry_run.message().ends_with("dryRun: Unsupported value: [\"All\",\"y\"]: supported values: \"All\"")
+    );
     // DeleteOptions with another apiVersion are still accepted.
     let body = r#"{"apiVersion":"v9","kind":"DeleteOptions"}"#;
     assert_eq!(cluster.send("DELETE", &format!("{maps}/x"), &[], body).await.status, 200);
@@ -61,19 +63,19 @@ async fn scale_must_name_its_object() {
     assert_eq!(created.status, 201, "{}", created.text);
     let scale = format!("{deployments}/d/scale");
     let undeterminable = "the name of the object (d based on URL) was undeterminable: name must be provided";
-    let other = "the name of the object (e) does not match the name on the URL (d)";
-    let elsewhere = "the namespace of the provided object does not match the namespace sent on the request";
-    for (body, reported) in [
+    let name_mismatch = "the name of the object (e) does not match the name on the URL (d)";
+    let namespace_mismatch = "the namespace of the provided object does not match the namespace sent on the request";
+    for (body, expected) in [
         (json!({}), undeterminable),
         (Value::Null, undeterminable),
-        (json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}}), other),
-        (json!({"metadata": {"name": "d", "namespace": "b"}, "spec": {"replicas": 1}}), elsewhere),
+        (json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}}), name_mismatch),
+        (json!({"metadata": {"name": "d", "namespace": "b"}, "spec": {"replicas": 1}}), namespace_mismatch),
     ] {
         let rejected = cluster.put(&scale, &body).await;
-        assert_eq!((rejected.status, rejected.message().as_str()), (400, reported), "{body}: {}", rejected.text);
+        assert_eq!((rejected.status, rejected.message().as_str()), (400, expected), "{body}: {}", rejected.text);
     }
     let rejected = cluster.merge(&scale, &json!({"metadata": {"name": "e"}, "spec": {"replicas": 1}})).await;
-    assert_eq!((rejected.status, rejected.message().as_str()), (400, other), "{}", rejected.text);
+    assert_eq!((rejected.status, rejected.message().as_str()), (400, name_mismatch), "{}", rejected.text);
     assert_eq!(cluster.get(&format!("{deployments}/d")).await.json()["spec"]["replicas"], 3);
     let put = cluster.put(&scale, &json!({"metadata": {"name": "d"}, "spec": {"replicas": 2}})).await;
     assert_eq!((put.status, put.json()["spec"]["replicas"].as_i64()), (200, Some(2)), "{}", put.text);
@@ -84,25 +86,25 @@ async fn body_is_read_only_after_authentication_and_with_a_timeout() {
     let cluster = Cluster::start_with(&["--request-timeout=2s"]).await;
     let maps = cluster.namespace("a").await;
     for chunked in [false, true] {
-        let anonymous = cluster.unfinished(false, &maps, chunked).await;
+        let anonymous = cluster.send_incomplete_body(false, &maps, chunked).await;
         assert!(anonymous.starts_with("HTTP/1.1 403 "), "{anonymous}");
-        let late = cluster.unfinished(true, &maps, chunked).await;
-        assert!(late.starts_with("HTTP/1.1 504 "), "{late}");
-        assert!(late.contains("Timeout: request did not complete within the allotted timeout"), "{late}");
+        let timed_out = cluster.send_incomplete_body(true, &maps, chunked).await;
+        assert!(timed_out.starts_with("HTTP/1.1 504 "), "{timed_out}");
+        assert!(timed_out.contains("Timeout: request did not complete within the allotted timeout"), "{timed_out}");
     }
 }
 
 #[tokio::test]
-async fn openapi_is_the_same_compressed_and_plain() {
+async fn openapi_etag_is_independent_of_compression() {
     let cluster = Cluster::start().await;
     for path in ["/openapi/v2", "/openapi/v3/apis/apps/v1"] {
-        let plain = cluster.get(path).await;
-        assert_eq!(plain.status, 200, "{}", plain.text);
-        assert!(plain.json()["paths"].is_object());
+        let uncompressed = cluster.get(path).await;
+        assert_eq!(uncompressed.status, 200, "{}", uncompressed.text);
+        assert!(uncompressed.json()["paths"].is_object());
         let compressed = cluster.send("GET", path, &[("accept-encoding", "gzip")], "").await;
         assert_eq!(compressed.headers["content-encoding"], "gzip");
-        assert_eq!(compressed.headers["etag"], plain.headers["etag"]);
-        let etag = plain.headers["etag"].to_str().unwrap();
+        assert_eq!(compressed.headers["etag"], uncompressed.headers["etag"]);
+        let etag = uncompressed.headers["etag"].to_str().unwrap();
         assert_eq!(cluster.send("GET", path, &[("if-none-match", etag)], "").await.status, 304);
     }
 }
@@ -114,8 +116,8 @@ async fn binding_needs_a_valid_node_name() {
     let body = json!({"metadata": {"name": "p"}, "target": {"kind": "Node", "name": "A_B"}});
     let rejected = cluster.post("/api/v1/namespaces/a/pods/p/binding", &body).await;
     assert_eq!(rejected.status, 500, "{}", rejected.text);
-    let reported = "target.name: Invalid value: \"A_B\": a lowercase RFC 1123 subdomain must consist of";
-    assert!(rejected.message().starts_with(reported), "{}", rejected.text);
+    let expected = "target.name: Invalid value: \"A_B\": a lowercase RFC 1123 subdomain must consist of";
+    assert!(rejected.message().starts_with(expected), "{}", rejected.text);
 }
 
 #[tokio::test]
@@ -125,8 +127,8 @@ async fn namespace_rejects_invalid_finalizers() {
     let body = json!({"metadata": {"name": "a"}, "spec": {"finalizers": ["bad fin"]}});
     let rejected = cluster.put("/api/v1/namespaces/a/finalize", &body).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (422, "Invalid"), "{}", rejected.text);
-    let reported = "spec.finalizers[0]: Invalid value: \"bad fin\": name part must consist of";
-    assert!(rejected.message().contains(reported), "{}", rejected.text);
+    let expected = "spec.finalizers[0]: Invalid value: \"bad fin\": name part must consist of";
+    assert!(rejected.message().contains(expected), "{}", rejected.text);
     let retained = cluster.get("/api/v1/namespaces/a").await.json();
     assert_eq!(retained["spec"]["finalizers"], json!(["kubernetes"]));
 }
@@ -137,11 +139,15 @@ async fn rejects_invalid_patches() {
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
     let path = format!("{maps}/x");
-    for form in ["json-patch", "merge-patch", "strategic-merge-patch"] {
-        let form = format!("application/{form}+json");
+    for content_type in ["json-patch", "merge-patch", "strategic-merge-patch"] {
+        let content_type = format!("application/{content_type}+json");
         for body in ["", "garbage", "{"] {
-            let rejected = cluster.send("PATCH", &path, &[("content-type", &form)], body).await;
-            assert_eq!((rejected.status, rejected.message().as_str()), (400, "invalid JSON patch"), "{form} {body}");
+            let rejected = cluster.send("PATCH", &path, &[("content-type", &content_type)], body).await;
+            assert_eq!(
+                (rejected.status, rejected.message().as_str()),
+                (400, "invalid JSON patch"),
+                "{content_type} {body}"
+            );
         }
     }
     let rejected = cluster.send("PATCH", &path, &[("content-type", "application/json")], "{}").await;
@@ -153,8 +159,8 @@ async fn resource_version_must_be_a_number() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
-    let parse = "strconv.ParseUint: parsing \"abc\": invalid syntax";
-    let invalid = format!("resourceVersion: Invalid value: \"abc\": {parse}");
+    let parse_error = "strconv.ParseUint: parsing \"abc\": invalid syntax";
+    let invalid = format!("resourceVersion: Invalid value: \"abc\": {parse_error}");
     for path in [format!("{maps}/x?resourceVersion=abc"), format!("{maps}?watch=1&resourceVersion=abc")] {
         let rejected = cluster.get(&path).await;
         assert_eq!((rejected.status, rejected.reason().as_str()), (500, ""), "{path}: {}", rejected.text);
@@ -165,7 +171,7 @@ async fn resource_version_must_be_a_number() {
     let huge = cluster.get(&format!("{maps}?resourceVersion=99999999999999999999999")).await;
     assert!(huge.message().ends_with(": value out of range"), "{}", huge.text);
     let put = cluster.put(&format!("{maps}/x"), &json!({"metadata": {"name": "x", "resourceVersion": "abc"}})).await;
-    assert_eq!((put.status, put.message().as_str()), (500, parse), "{}", put.text);
+    assert_eq!((put.status, put.message().as_str()), (500, parse_error), "{}", put.text);
     let merged = cluster.send("PATCH", &format!("{maps}/x"), &MERGE, r#"{"data":{"k":"v"}}"#).await;
     assert_eq!(merged.status, 200, "{}", merged.text);
 }
@@ -175,12 +181,12 @@ async fn bearer_token_follows_exactly_one_space() {
     let cluster = Cluster::start().await;
     let token = std::fs::read_to_string(cluster.pki("tokens.csv")).unwrap();
     let token = token.split(',').next().unwrap().trim().to_owned();
-    let requested = async |authorization: String| {
+    let status_with = async |authorization: String| {
         cluster.send("GET", "/api/v1/nodes", &[("authorization", &authorization)], "").await.status
     };
-    assert_eq!(requested(format!("Bearer {token}")).await, 200);
-    assert_eq!(requested(format!("Bearer {token} x")).await, 200);
-    assert_eq!(requested(format!("Bearer  {token}")).await, 403);
+    assert_eq!(status_with(format!("Bearer {token}")).await, 200);
+    assert_eq!(status_with(format!("Bearer {token} x")).await, 200);
+    assert_eq!(status_with(format!("Bearer  {token}")).await, 403);
 }
 
 #[tokio::test]
@@ -198,8 +204,8 @@ async fn rejects_a_mismatched_strategic_patch() {
         (json!({"immutable": "x"}), "map[immutable:x]", "unrecognized type: bool"),
         (json!({"data": {"a": 5}}), "map[data:map[a:5]]", "cannot convert int64 to string"),
     ] {
-        let form = [("content-type", "application/strategic-merge-patch+json")];
-        let rejected = cluster.send("PATCH", &format!("{maps}/x"), &form, &patch.to_string()).await;
+        let content_type = [("content-type", "application/strategic-merge-patch+json")];
+        let rejected = cluster.send("PATCH", &format!("{maps}/x"), &content_type, &patch.to_string()).await;
         assert_eq!(rejected.status, 422, "{}", rejected.text);
         assert_eq!(rejected.message(), format!(" \"\" is invalid: patch: Invalid value: \"{rendered}\": {reason}"));
     }
@@ -210,11 +216,16 @@ async fn create_needs_a_namespace_and_no_resource_version() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let object = json!({"metadata": {"name": "x", "namespace": "a"}});
-    let nowhere = cluster.post("/api/v1/configmaps", &object).await;
-    assert_eq!((nowhere.status, nowhere.reason().as_str()), (405, "MethodNotAllowed"), "{}", nowhere.text);
+    let no_namespace = cluster.post("/api/v1/configmaps", &object).await;
+    assert_eq!(
+        (no_namespace.status, no_namespace.reason().as_str()),
+        (405, "MethodNotAllowed"),
+        "{}",
+        no_namespace.text
+    );
     let versioned = |version: &str| json!({"metadata": {"name": "x", "resourceVersion": version}});
-    let dry = cluster.post(&format!("{maps}?dryRun=All"), &versioned("123")).await;
-    assert_eq!((dry.status, dry.version().as_str()), (201, "123"), "{}", dry.text);
+    let dry_run = cluster.post(&format!("{maps}?dryRun=All"), &versioned("123")).await;
+    assert_eq!((dry_run.status, dry_run.version().as_str()), (201, "123"), "{}", dry_run.text);
     let rejected = cluster.post(&maps, &versioned("123")).await;
     assert_eq!(rejected.status, 500, "{}", rejected.text);
     assert_eq!(rejected.message(), "resourceVersion should not be set on objects to be created");
@@ -236,34 +247,34 @@ async fn logs_and_proxies_report_missing_backends() {
     }
     let log = cluster.get(&format!("{pods}/u/log")).await;
     assert_eq!((log.status, log.text.as_str()), (204, ""));
-    for (service, code, reported) in [
+    for (service, code, expected) in [
         ("x", 503, "no endpoints available for service \"x\""),
         ("https:x:a", 503, "no endpoints available for service \"x\""),
         ("x:80", 404, "services \"x\" not found"),
     ] {
         let rejected = cluster.get(&format!("/api/v1/namespaces/a/services/{service}/proxy/")).await;
-        assert_eq!((rejected.status, rejected.message().as_str()), (code, reported), "{}", rejected.text);
+        assert_eq!((rejected.status, rejected.message().as_str()), (code, expected), "{}", rejected.text);
     }
     let upgrade =
         [("connection", "Upgrade"), ("upgrade", "websocket"), ("sec-websocket-protocol", "v4.channel.k8s.io")];
     let closed = [("connection", "close"), ("upgrade", "websocket")];
-    let nowhere = "pod u does not have a host assigned";
-    let nothing = "you must specify at least 1 of stdin, stdout, stderr";
-    let required = "Upgrade request required";
-    for (path, headers, code, reported) in [
+    let no_host = "pod u does not have a host assigned";
+    let no_streams = "you must specify at least 1 of stdin, stdout, stderr";
+    let upgrade_required = "Upgrade request required";
+    for (path, headers, code, expected) in [
         ("zz/exec?command=a&stdout=1", &closed[..], 404, "pods \"zz\" not found"),
-        ("u/exec?command=a&stdout=1", &closed[..], 400, nowhere),
-        ("u/exec?command=a&stdout=1", &upgrade[..], 400, nowhere),
-        ("u/portforward?ports=80", &upgrade[..], 400, nowhere),
-        ("s/exec?command=a&stdout=1", &closed[..], 400, required),
-        ("s/portforward?ports=80", &[], 400, required),
-        ("s/exec?command=a", &upgrade[..], 400, nothing),
-        ("s/exec?command=a&stdout=false", &upgrade[..], 400, nothing),
-        ("s/attach?tty=1&stderr=1", &upgrade[..], 400, nothing),
+        ("u/exec?command=a&stdout=1", &closed[..], 400, no_host),
+        ("u/exec?command=a&stdout=1", &upgrade[..], 400, no_host),
+        ("u/portforward?ports=80", &upgrade[..], 400, no_host),
+        ("s/exec?command=a&stdout=1", &closed[..], 400, upgrade_required),
+        ("s/portforward?ports=80", &[], 400, upgrade_required),
+        ("s/exec?command=a", &upgrade[..], 400, no_streams),
+        ("s/exec?command=a&stdout=false", &upgrade[..], 400, no_streams),
+        ("s/attach?tty=1&stderr=1", &upgrade[..], 400, no_streams),
         ("s/exec?stdout=1", &upgrade[..], 400, "you must specify at least one command for the container"),
     ] {
         let rejected = cluster.send("GET", &format!("{pods}/{path}"), headers, "").await;
-        assert_eq!((rejected.status, rejected.message().as_str()), (code, reported), "{path} {headers:?}");
+        assert_eq!((rejected.status, rejected.message().as_str()), (code, expected), "{path} {headers:?}");
     }
     let watch = cluster.send("GET", &format!("{pods}?watch=1"), &upgrade, "").await;
     assert_eq!(watch.status, 403, "{}", watch.text);
@@ -277,15 +288,15 @@ async fn timeout_is_a_go_duration() {
     let maps = cluster.namespace("a").await;
     for (text, reason) in [("abc", "time: invalid duration \"abc\""), ("5", "time: missing unit in duration \"5\"")] {
         let rejected = cluster.get(&format!("{maps}?timeout={text}")).await;
-        let reported = format!("invalid timeout specified in the request URL - {reason}");
-        assert_eq!((rejected.status, rejected.message()), (400, reported), "{}", rejected.text);
+        let expected = format!("invalid timeout specified in the request URL - {reason}");
+        assert_eq!((rejected.status, rejected.message()), (400, expected), "{}", rejected.text);
     }
     assert_eq!(cluster.get(&format!("{maps}?timeout=-5s")).await.status, 200);
     // As upstream's `WithRequestDeadline`, which skips long-running requests.
     assert_eq!(cluster.get(&format!("{maps}?watch=1&timeoutSeconds=1&timeout=abc")).await.status, 200);
-    // A token of another format.
+    // A continue token with an unknown version.
     let rejected = cluster.get(&format!("{maps}?continue=eyJ2IjoidjkiLCJydiI6MSwic3RhcnQiOiJ6enoifQ")).await;
-    let reported =
+    let expected =
         "invalid continue token: continue key is not valid: server does not recognize this encoded version v9";
-    assert_eq!((rejected.status, rejected.message().as_str()), (400, reported), "{}", rejected.text);
+    assert_eq!((rejected.status, rejected.message().as_str()), (400, expected), "{}", rejected.text);
 }

@@ -8,11 +8,11 @@ use trireme_proto::etcdserverpb::{DeleteRangeRequest, PutRequest, RangeRequest};
 use crate::harness::{Cluster, TIMEOUT};
 
 /// Outside the port range, so it cannot be allocated by chance.
-const LEAKED: &str = "/registry/ranges/nodeports/40001";
-/// The same, for a Service that may still be being created.
-const YOUNG: &str = "/registry/ranges/nodeports/40002";
+const LEAKED_KEY: &str = "/registry/ranges/nodeports/40001";
+/// Also outside the range, but so recent that its Service may still be being created.
+const RECENT_KEY: &str = "/registry/ranges/nodeports/40002";
 
-async fn is_there(cluster: &Cluster, key: &str) -> bool {
+async fn key_exists(cluster: &Cluster, key: &str) -> bool {
     let request = RangeRequest { key: key.to_owned().into(), count_only: true, ..RangeRequest::default() };
     cluster.store().await.range(request).await.unwrap().into_inner().count == 1
 }
@@ -30,12 +30,12 @@ async fn repairs_port_and_address_allocations() {
 
     let mut store = cluster.store().await;
     for key in [&port, &address] {
-        assert!(is_there(&cluster, key).await, "{key}");
+        assert!(key_exists(&cluster, key).await, "{key}");
         let request = DeleteRangeRequest { key: key.clone().into(), ..DeleteRangeRequest::default() };
         store.delete_range(request).await.unwrap();
     }
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string();
-    for (key, created) in [(LEAKED, "2020-01-01T00:00:00Z"), (YOUNG, &now)] {
+    for (key, created) in [(LEAKED_KEY, "2020-01-01T00:00:00Z"), (RECENT_KEY, &now)] {
         let name = key.rsplit('/').next().unwrap();
         let record = json!({"apiVersion": "v1", "kind": "RangeAllocation", "data": {"holder": "default/gone"},
             "metadata": {"name": name, "uid": name, "creationTimestamp": created}});
@@ -46,11 +46,14 @@ async fn repairs_port_and_address_allocations() {
     cluster.start_api(&[]);
     cluster.ready().await;
     let started = Instant::now();
-    while !is_there(&cluster, &port).await || !is_there(&cluster, &address).await || is_there(&cluster, LEAKED).await {
+    while !key_exists(&cluster, &port).await
+        || !key_exists(&cluster, &address).await
+        || key_exists(&cluster, LEAKED_KEY).await
+    {
         assert!(started.elapsed() < TIMEOUT, "nothing was repaired: {}", cluster.log());
     }
-    assert!(is_there(&cluster, YOUNG).await);
+    assert!(key_exists(&cluster, RECENT_KEY).await);
     // The restored record belongs to the Service and is deleted with it.
     assert_eq!(cluster.delete("/api/v1/namespaces/default/services/s").await.status, 200);
-    assert!(!is_there(&cluster, &port).await && !is_there(&cluster, &address).await);
+    assert!(!key_exists(&cluster, &port).await && !key_exists(&cluster, &address).await);
 }

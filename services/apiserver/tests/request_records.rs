@@ -16,10 +16,11 @@ async fn caller_supplied_names_create_no_metric_series() {
     cluster.send("POST", "/api/v1/nodes", &[], "{}").await;
     let metrics = cluster.get("/metrics").await.text;
     assert!(!metrics.to_lowercase().contains("zebra"), "{metrics}");
-    let counted = |line: &&str| line.starts_with("apiserver_request_total{") && line.contains("resource=\"nodes\"");
+    let is_node_request =
+        |line: &&str| line.starts_with("apiserver_request_total{") && line.contains("resource=\"nodes\"");
     for labels in [[r#"verb="LIST""#, r#"scope="cluster""#], [r#"verb="POST""#, r#"scope="resource""#]] {
         assert!(
-            metrics.lines().filter(counted).any(|line| labels.iter().all(|label| line.contains(label))),
+            metrics.lines().filter(is_node_request).any(|line| labels.iter().all(|label| line.contains(label))),
             "{metrics}"
         );
     }
@@ -30,10 +31,10 @@ async fn rejected_requests_are_counted_and_audited() {
     let dir = tempfile::tempdir().unwrap();
     let audit = dir.path().join("audit");
     let cluster = Cluster::start_with(&[&format!("--audit-log-path={}", audit.display())]).await;
-    let untrusted = cluster.send("GET", "/api/v1/nodes", &[("authorization", "Bearer wrong")], "").await;
-    assert_eq!(untrusted.status, 401);
-    let odd = cluster.send("GET", "/api/v1/nodes", &[("accept", "application/odd")], "").await;
-    assert_eq!(odd.status, 406);
+    let unauthenticated = cluster.send("GET", "/api/v1/nodes", &[("authorization", "Bearer wrong")], "").await;
+    assert_eq!(unauthenticated.status, 401);
+    let unacceptable = cluster.send("GET", "/api/v1/nodes", &[("accept", "application/odd")], "").await;
+    assert_eq!(unacceptable.status, 406);
     // An unauthenticated client gets no other error.
     let headers = [("authorization", "Bearer wrong"), ("accept", "application/odd")];
     assert_eq!(cluster.send("GET", "/api/v1/nodes", &headers, "").await.status, 401);
@@ -43,19 +44,19 @@ async fn rejected_requests_are_counted_and_audited() {
         let counted = metrics.lines().any(|line| line.starts_with("apiserver_request_total{") && line.contains(code));
         assert!(counted, "{code}: {metrics}");
     }
-    let wanted = [(&untrusted, 401), (&odd, 406)].map(|(response, code)| {
+    let expected = [(&unauthenticated, 401), (&unacceptable, 406)].map(|(response, code)| {
         let id = response.headers["audit-id"].to_str().unwrap().to_owned();
         (id, code)
     });
     let audited = async || {
         let text = std::fs::read_to_string(&audit).unwrap_or_default();
         let events: Vec<Value> = text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
-        let has = |(id, code): &(String, u16)| {
+        let is_audited = |(id, code): &(String, u16)| {
             events.iter().any(|event| event["auditID"] == **id && event["responseStatus"]["code"] == *code)
         };
-        wanted.iter().all(has).then_some(())
+        expected.iter().all(is_audited).then_some(())
     };
-    cluster.wait_for(&format!("{wanted:?} in the audit log"), audited).await;
+    cluster.wait_for(&format!("{expected:?} in the audit log"), audited).await;
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::harness::Cluster;
 
 /// The number of concurrent requests.
-const AT_ONCE: usize = 16;
+const MAX_CONCURRENT_REQUESTS: usize = 16;
 
 /// A request that a resource or subresource supports.
 #[derive(Debug, Clone)]
@@ -23,7 +23,7 @@ struct Route {
 
 impl Route {
     /// All routes that a group version serves.
-    fn of(group_version: &str, document: &Value) -> Vec<Self> {
+    fn from_discovery(group_version: &str, document: &Value) -> Vec<Self> {
         let (group, version) = group_version.split_once('/').unwrap_or(("", group_version));
         let mut routes = Vec::new();
         for entry in document["resources"].as_array().unwrap() {
@@ -82,7 +82,7 @@ impl Route {
     }
 
     /// The error message for an unauthorized user.
-    fn rejection(&self) -> String {
+    fn forbidden_message(&self) -> String {
         let Self { group, verb, .. } = self;
         let kind = if group.is_empty() { self.resource.clone() } else { format!("{}.{group}", self.resource) };
         let object = if self.name().is_empty() { kind } else { format!("{kind} \"{}\"", self.name()) };
@@ -100,7 +100,7 @@ impl Route {
     }
 
     /// The expected object reference in the audit log. A create takes the name from its body.
-    fn object(&self) -> Value {
+    fn object_ref(&self) -> Value {
         let name = if self.verb == "create" { "x" } else { self.name() };
         let namespace = self.namespace();
         let mut object = json!({"resource": self.resource, "apiVersion": self.version});
@@ -124,7 +124,7 @@ async fn routes(cluster: &Cluster) -> Vec<Route> {
     }
     let mut routes = Vec::new();
     for (path, version) in versions {
-        routes.extend(Route::of(&version, &cluster.get(&path).await.json()));
+        routes.extend(Route::from_discovery(&version, &cluster.get(&path).await.json()));
     }
     routes
 }
@@ -140,59 +140,65 @@ async fn every_route_is_authorized_and_audited() {
     let review = cluster.post("/apis/authentication.k8s.io/v1/selfsubjectreviews", &json!({})).await.json();
     let admin = review["status"]["userInfo"]["username"].as_str().unwrap().to_owned();
     let routes = routes(&cluster).await;
-    for known in ["pods/exec", "deployments/scale", "nodes/", "customresourcedefinitions/status"] {
-        assert!(routes.iter().any(|r| format!("{}/{}", r.resource, r.subresource) == known), "{known} is missing");
+    for expected in ["pods/exec", "deployments/scale", "nodes/", "customresourcedefinitions/status"] {
+        assert!(
+            routes.iter().any(|r| format!("{}/{}", r.resource, r.subresource) == expected),
+            "{expected} is missing"
+        );
     }
 
     let cluster = &cluster;
     let request = async |(index, route): (usize, &Route)| {
         let (method, path, body) = route.request();
-        let form = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
+        let content_type = if method == "PATCH" { "application/merge-patch+json" } else { "application/json" };
         let (admin, anonymous) = (format!("admin-{index}"), format!("nobody-{index}"));
-        let headers = [("content-type", form), ("audit-id", &*anonymous), ("authorization", "")];
+        let headers = [("content-type", content_type), ("audit-id", &*anonymous), ("authorization", "")];
         let rejected = cluster.send(method, &path, &headers, body).await;
         // A watch stays open, so its response is not read to the end.
         let allowed =
-            cluster.open(method, &path, &[("content-type", form), ("audit-id", &*admin)], body).await.unwrap();
+            cluster.open(method, &path, &[("content-type", content_type), ("audit-id", &*admin)], body).await.unwrap();
         let found = (rejected.status, rejected.message());
-        let mut wrong = Vec::new();
-        if found != (403, route.rejection()) {
-            wrong.push(format!("{method} {path}: {found:?} is not {:?}", route.rejection()));
+        let mut failures = Vec::new();
+        if found != (403, route.forbidden_message()) {
+            failures.push(format!("{method} {path}: {found:?} is not {:?}", route.forbidden_message()));
         }
         if matches!(allowed.status().as_u16(), 401 | 403) {
-            wrong.push(format!("{method} {path}: the administrator gets {}", allowed.status()));
+            failures.push(format!("{method} {path}: the administrator gets {}", allowed.status()));
         }
-        wrong
+        failures
     };
-    let requested: Vec<Vec<String>> =
-        futures::stream::iter(routes.iter().enumerate()).map(request).buffer_unordered(AT_ONCE).collect().await;
-    let wrong = requested.concat();
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    let results: Vec<Vec<String>> = futures::stream::iter(routes.iter().enumerate())
+        .map(request)
+        .buffer_unordered(MAX_CONCURRENT_REQUESTS)
+        .collect()
+        .await;
+    let failures = results.concat();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 
-    let events = async || {
+    let poll = async || {
         let text = std::fs::read_to_string(&log).unwrap_or_default();
         let events = text.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
         let events: HashMap<String, Value> =
             events.map(|event| (event["auditID"].as_str().unwrap_or_default().to_owned(), event)).collect();
-        let all = (0..routes.len()).flat_map(|index| [format!("admin-{index}"), format!("nobody-{index}")]);
-        all.clone().all(|id| events.contains_key(&id)).then_some(events)
+        let ids = (0..routes.len()).flat_map(|index| [format!("admin-{index}"), format!("nobody-{index}")]);
+        ids.clone().all(|id| events.contains_key(&id)).then_some(events)
     };
-    let events = cluster.wait_for("an audit event for each request", events).await;
-    let mut wrong = Vec::new();
+    let events = cluster.wait_for("an audit event for each request", poll).await;
+    let mut failures = Vec::new();
     for (index, route) in routes.iter().enumerate() {
         for (id, user, decision) in [("admin", &*admin, "allow"), ("nobody", "system:anonymous", "forbid")] {
             let event = &events[&format!("{id}-{index}")];
-            let mut object = route.object();
+            let mut object = route.object_ref();
             // The body of an unauthorized request is not read.
             if id == "nobody" && route.name().is_empty() {
                 object.as_object_mut().unwrap().remove("name");
             }
-            let decided = &event["annotations"]["authorization.k8s.io/decision"];
-            let found = (&event["verb"], &event["user"]["username"], &event["objectRef"], decided);
+            let actual_decision = &event["annotations"]["authorization.k8s.io/decision"];
+            let found = (&event["verb"], &event["user"]["username"], &event["objectRef"], actual_decision);
             if found != (&json!(route.verb), &json!(user), &object, &json!(decision)) {
-                wrong.push(format!("{route:?}: {event}"));
+                failures.push(format!("{route:?}: {event}"));
             }
         }
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

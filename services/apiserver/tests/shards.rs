@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use tonic::Code;
 use trireme_machinery::shard::{Range, Selector};
 use trireme_proto::resources::v1::watch_event::Type;
-use trireme_proto::resources::v1::watch_request::{Open, Request as Ask};
+use trireme_proto::resources::v1::watch_request::{Open, Request as WatchCommand};
 use trireme_proto::resources::v1::{Request, WatchRequest};
 
 use crate::harness::{Cluster, TIMEOUT};
@@ -13,7 +13,7 @@ use crate::harness::{Cluster, TIMEOUT};
 const TEAMS: [&str; 8] = ["t0", "t1", "t2", "t3", "t4", "t5", "t6", "t7"];
 
 /// Creates one namespace per team, each with one ConfigMap. Returns the two halves of the shard range.
-async fn teams(cluster: &Cluster) -> [Range; 2] {
+async fn create_teams(cluster: &Cluster) -> [Range; 2] {
     for team in TEAMS {
         let maps = cluster.namespace(team).await;
         cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": {"of": "team"}}})).await;
@@ -21,41 +21,42 @@ async fn teams(cluster: &Cluster) -> [Range; 2] {
     [Range::of(0, 2).unwrap(), Range::of(1, 2).unwrap()]
 }
 
-fn within(range: Range) -> Vec<&'static str> {
-    TEAMS.into_iter().filter(|team| range.holds(team)).collect()
+fn teams_in(range: Range) -> Vec<&'static str> {
+    TEAMS.into_iter().filter(|team| range.contains_key(team)).collect()
 }
 
 /// Encodes a selector for a query.
-fn query(selector: &str) -> String {
+fn shard_query(selector: &str) -> String {
     format!("shardSelector={}", selector.replace(' ', "%20").replace('|', "%7C"))
 }
 
-fn field<'a>(list: &'a Value, name: &str) -> Vec<&'a str> {
+fn metadata_values<'a>(list: &'a Value, name: &str) -> Vec<&'a str> {
     list["items"].as_array().unwrap().iter().map(|item| item["metadata"][name].as_str().unwrap()).collect()
 }
 
 #[tokio::test]
 async fn list_returns_the_requested_shards() {
     let cluster = Cluster::start().await;
-    let halves = teams(&cluster).await;
+    let halves = create_teams(&cluster).await;
     for half in halves {
-        assert!(within(half).len() > 1, "the names fall on one side");
-        let requested = query(&half.to_string());
-        let all = format!("/api/v1/configmaps?labelSelector=of%3Dteam&{requested}");
-        let list = cluster.get(&all).await.json();
-        assert_eq!(field(&list, "namespace"), within(half));
+        assert!(teams_in(half).len() > 1, "each half needs more than one namespace");
+        let query = shard_query(&half.to_string());
+        let path = format!("/api/v1/configmaps?labelSelector=of%3Dteam&{query}");
+        let list = cluster.get(&path).await.json();
+        assert_eq!(metadata_values(&list, "namespace"), teams_in(half));
         assert_eq!(list["metadata"]["shardInfo"], json!({"selector": half.to_string()}));
         // Pagination stays within the shards and reports no remaining count, as with any selector.
-        let first = cluster.get(&format!("{all}&limit=1")).await.json();
+        let first = cluster.get(&format!("{path}&limit=1")).await.json();
         assert!(first["metadata"].get("remainingItemCount").is_none());
         let token = first["metadata"]["continue"].as_str().unwrap();
-        let rest = cluster.get(&format!("{all}&continue={token}")).await.json();
-        assert_eq!(field(&rest, "namespace"), within(half)[1..]);
+        let rest = cluster.get(&format!("{path}&continue={token}")).await.json();
+        assert_eq!(metadata_values(&rest, "namespace"), teams_in(half)[1..]);
         assert_eq!(rest["metadata"]["shardInfo"], list["metadata"]["shardInfo"]);
         // A Namespace is in the same shard as its objects.
-        let namespaces = cluster.get(&format!("/api/v1/namespaces?{requested}")).await.json();
-        let named: Vec<&str> = field(&namespaces, "name").into_iter().filter(|name| TEAMS.contains(name)).collect();
-        assert_eq!(named, within(half));
+        let namespaces = cluster.get(&format!("/api/v1/namespaces?{query}")).await.json();
+        let names: Vec<&str> =
+            metadata_values(&namespaces, "name").into_iter().filter(|name| TEAMS.contains(name)).collect();
+        assert_eq!(names, teams_in(half));
     }
     let everything = cluster.get("/api/v1/configmaps").await.json();
     assert!(everything["metadata"].get("shardInfo").is_none());
@@ -64,20 +65,20 @@ async fn list_returns_the_requested_shards() {
 #[tokio::test]
 async fn accepts_upstream_shard_selectors() {
     let cluster = Cluster::start().await;
-    teams(&cluster).await;
+    create_teams(&cluster).await;
     let bounds = ["0x0000000000000000", "0x8000000000000000", "0x10000000000000000"];
     let mut seen = Vec::new();
     for half in bounds.windows(2) {
         let selector = format!("shardRange(object.metadata.uid, '{}', '{}')", half[0], half[1]);
         let list =
-            cluster.get(&format!("/api/v1/configmaps?labelSelector=of%3Dteam&{}", query(&selector))).await.json();
+            cluster.get(&format!("/api/v1/configmaps?labelSelector=of%3Dteam&{}", shard_query(&selector))).await.json();
         assert_eq!(list["metadata"]["shardInfo"]["selector"], selector);
-        seen.extend(field(&list, "namespace").into_iter().map(str::to_owned));
+        seen.extend(metadata_values(&list, "namespace").into_iter().map(str::to_owned));
     }
     seen.sort();
     assert_eq!(seen, TEAMS);
     let rejected =
-        cluster.get(&format!("/api/v1/configmaps?{}", query("shardRange(object.metadata.name, 'a', 'b')"))).await;
+        cluster.get(&format!("/api/v1/configmaps?{}", shard_query("shardRange(object.metadata.name, 'a', 'b')"))).await;
     assert_eq!((rejected.status, rejected.reason().as_str()), (400, "BadRequest"));
     assert!(rejected.message().starts_with("invalid shard selector: unsupported field path"), "{}", rejected.text);
 }
@@ -85,16 +86,16 @@ async fn accepts_upstream_shard_selectors() {
 #[tokio::test]
 async fn watch_sends_only_its_shards() {
     let cluster = Cluster::start().await;
-    let [own, other] = teams(&cluster).await;
-    let at = cluster.get("/api/v1/configmaps").await.version();
-    let requested = query(&own.to_string());
-    let mut watch = cluster.watch(&format!("/api/v1/configmaps?watch=1&resourceVersion={at}&{requested}")).await;
-    for team in within(other).into_iter().chain(within(own)) {
+    let [selected, other] = create_teams(&cluster).await;
+    let version = cluster.get("/api/v1/configmaps").await.version();
+    let query = shard_query(&selected.to_string());
+    let mut watch = cluster.watch(&format!("/api/v1/configmaps?watch=1&resourceVersion={version}&{query}")).await;
+    for team in teams_in(other).into_iter().chain(teams_in(selected)) {
         let maps = format!("/api/v1/namespaces/{team}/configmaps");
         cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
         cluster.delete(&format!("{maps}/x")).await;
     }
-    for team in within(own) {
+    for team in teams_in(selected) {
         for change in ["MODIFIED", "DELETED"] {
             let event = watch.next().await.unwrap();
             let namespace = &event["object"]["metadata"]["namespace"];
@@ -106,7 +107,7 @@ async fn watch_sends_only_its_shards() {
 #[tokio::test]
 async fn grpc_selects_the_same_shards() {
     let cluster = Cluster::start().await;
-    let [own, other] = teams(&cluster).await;
+    let [selected, other] = create_teams(&cluster).await;
     let mut grpc = cluster.grpc_client("user-root").await;
     let request = |selector: &str| Request {
         version: "v1".to_owned(),
@@ -114,18 +115,18 @@ async fn grpc_selects_the_same_shards() {
         options: json!({"labelSelector": "of=team", "shardSelector": selector}).to_string().into(),
         ..Request::default()
     };
-    let chunk = grpc.list(request(&own.to_string())).await.unwrap().into_inner().next().await.unwrap().unwrap();
-    assert_eq!((chunk.items.len(), chunk.shard_selector), (within(own).len(), own.to_string()));
-    let nothing = Selector::from(Vec::new()).to_string();
-    let chunk = grpc.list(request(&nothing)).await.unwrap().into_inner().next().await.unwrap().unwrap();
-    assert_eq!((chunk.items.len(), chunk.shard_selector), (0, nothing));
+    let chunk = grpc.list(request(&selected.to_string())).await.unwrap().into_inner().next().await.unwrap().unwrap();
+    assert_eq!((chunk.items.len(), chunk.shard_selector), (teams_in(selected).len(), selected.to_string()));
+    let empty_selector = Selector::from(Vec::new()).to_string();
+    let chunk = grpc.list(request(&empty_selector)).await.unwrap().into_inner().next().await.unwrap().unwrap();
+    assert_eq!((chunk.items.len(), chunk.shard_selector), (0, empty_selector));
     assert_eq!(grpc.list(request("everything")).await.err().unwrap().code(), Code::InvalidArgument);
 
     let (mut requests, outgoing) = futures::channel::mpsc::channel(1);
     let mut events = grpc.watch(outgoing).await.unwrap().into_inner();
     let open = Open { id: 1, selection: Some(request(&other.to_string())) };
-    requests.send(WatchRequest { request: Some(Ask::Open(open)) }).await.unwrap();
-    for team in within(other) {
+    requests.send(WatchRequest { request: Some(WatchCommand::Open(open)) }).await.unwrap();
+    for team in teams_in(other) {
         let event = tokio::time::timeout(TIMEOUT, events.next()).await.unwrap().unwrap().unwrap();
         let object: Value = serde_json::from_slice(&event.object).unwrap();
         assert_eq!((event.r#type(), object["metadata"]["namespace"].as_str()), (Type::Added, Some(team)));

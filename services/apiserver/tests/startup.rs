@@ -21,14 +21,14 @@ async fn early_requests_wait_for_the_default_roles() {
     // This server has just created the scheduler's role itself.
     grpc.list(pods).await.unwrap();
     // Unauthorized users are still rejected.
-    let mut other = cluster.grpc_client("user-alice").await;
+    let mut alice = cluster.grpc_client("user-alice").await;
     let secrets = Request {
         verb: "list".to_owned(),
         version: "v1".to_owned(),
         resource: "secrets".to_owned(),
         ..Request::default()
     };
-    assert_eq!(other.list(secrets).await.unwrap_err().code(), tonic::Code::PermissionDenied);
+    assert_eq!(alice.list(secrets).await.unwrap_err().code(), tonic::Code::PermissionDenied);
     // A server that starts on existing data has loaded it by the time it responds.
     cluster.ready().await;
     cluster.kill_api();
@@ -43,8 +43,8 @@ async fn invalid_endpoint_address_needs_an_explicit_flag() {
     let mut cluster = Cluster::new();
     cluster.start_store();
     cluster.start_api(&["--advertise-address=127.0.0.1"]);
-    let (in_order, log) = cluster.wait_for_exit();
-    assert!(!in_order && log.contains("may not be in the loopback range"), "{log}");
+    let (success, log) = cluster.wait_for_exit();
+    assert!(!success && log.contains("may not be in the loopback range"), "{log}");
 
     cluster.start_api(&["--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none"]);
     cluster.ready().await;

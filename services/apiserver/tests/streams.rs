@@ -11,17 +11,17 @@ use tokio_rustls::server::TlsStream;
 use trireme_service::tls::{self, ClientAuth, Identity};
 
 use crate::harness::{Cluster, TIMEOUT};
-use crate::hook::{Hook, patched};
+use crate::hook::{Hook, patch_response};
 
 /// A listener that acts as the kubelet of the Node `n1`.
-struct Kubelet {
+struct FakeKubelet {
     listener: TcpListener,
     tls: TlsAcceptor,
 }
 
-impl Kubelet {
+impl FakeKubelet {
     /// Also creates a Pod `p` in the namespace `a` on that Node.
-    async fn of(cluster: &Cluster) -> Self {
+    async fn start(cluster: &Cluster) -> Self {
         let identity = Identity::from_files(cluster.pki("apiserver.crt"), cluster.pki("apiserver.key")).unwrap();
         let tls = tls::server_config(&identity, &ClientAuth::None, &["http/1.1"]).unwrap().into();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -30,8 +30,8 @@ impl Kubelet {
             "addresses": [{"type": "InternalIP", "address": "127.0.0.1"}],
             "daemonEndpoints": {"kubeletEndpoint": {"Port": listener.local_addr().unwrap().port()}},
         }});
-        let reported = cluster.merge("/api/v1/nodes/n1/status", &status).await;
-        assert_eq!(reported.status, 200, "{}", reported.text);
+        let patched = cluster.merge("/api/v1/nodes/n1/status", &status).await;
+        assert_eq!(patched.status, 200, "{}", patched.text);
         cluster.namespace("a").await;
         cluster.post("/api/v1/namespaces/a/serviceaccounts", &json!({"metadata": {"name": "default"}})).await;
         let spec = json!({"containers": [{"name": "c", "image": "i"}], "nodeName": "n1"});
@@ -42,29 +42,29 @@ impl Kubelet {
     }
 
     /// The next request's headers, and its connection.
-    async fn requests(&self) -> (String, TlsStream<TcpStream>) {
+    async fn accept_request(&self) -> (String, TlsStream<TcpStream>) {
         let (tcp, _) = timeout(TIMEOUT, self.listener.accept()).await.expect("the kubelet got no request").unwrap();
         let mut stream = self.tls.accept(tcp).await.unwrap();
-        (head(&mut stream).await, stream)
+        (read_head(&mut stream).await, stream)
     }
 }
 
 /// Reads an HTTP head and lower-cases it.
-async fn head(stream: &mut (impl AsyncRead + Unpin)) -> String {
+async fn read_head(stream: &mut (impl AsyncRead + Unpin)) -> String {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
-        head.push(timeout(TIMEOUT, stream.read_u8()).await.expect("the head does not end").unwrap());
+        head.push(timeout(TIMEOUT, stream.read_u8()).await.expect("timed out reading the HTTP head").unwrap());
     }
     String::from_utf8(head).unwrap().to_lowercase()
 }
 
 /// Checks that four bytes written to one end arrive at the other.
-macro_rules! passes {
+macro_rules! assert_relayed {
     ($from:expr, $to:expr, $bytes:expr) => {
         $from.write_all($bytes).await.unwrap();
         $from.flush().await.unwrap();
         let mut read = [0; 4];
-        timeout(TIMEOUT, $to.read_exact(&mut read)).await.expect("nothing passes").unwrap();
+        timeout(TIMEOUT, $to.read_exact(&mut read)).await.expect("no bytes were relayed").unwrap();
         assert_eq!(&read, $bytes);
     };
 }
@@ -72,9 +72,9 @@ macro_rules! passes {
 #[tokio::test]
 async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
     let cluster = Cluster::start().await;
-    let kubelet = Kubelet::of(&cluster).await;
+    let kubelet = FakeKubelet::start(&cluster).await;
     // The protocols that kubectl uses before and since 1.31. The tunnel is that of port-forward.
-    for (send, protocol, requested) in [
+    for (request_line, protocol, expected_line) in [
         (
             "POST /api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true",
             "Upgrade: SPDY/3.1\r\nX-Stream-Protocol-Version: v4.channel.k8s.io",
@@ -97,32 +97,32 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
         ),
     ] {
         let mut client = cluster.connect().await;
-        let length = if send.starts_with("POST") { "Content-Length: 0\r\n" } else { "" };
+        let length = if request_line.starts_with("POST") { "Content-Length: 0\r\n" } else { "" };
         let authorization = cluster.authorization();
         let request = format!(
-            "{send} HTTP/1.1\r\nHost: localhost\r\n{authorization}{length}Connection: Upgrade\r\n{protocol}\r\n\r\n"
+            "{request_line} HTTP/1.1\r\nHost: localhost\r\n{authorization}{length}Connection: Upgrade\r\n{protocol}\r\n\r\n"
         );
         client.write_all(request.as_bytes()).await.unwrap();
-        let (reported, mut stream) = kubelet.requests().await;
+        let (received, mut stream) = kubelet.accept_request().await;
         let protocol = protocol.to_lowercase();
-        assert!(reported.starts_with(&format!("{requested}\r\n")), "{reported}");
-        assert!(reported.contains("\r\nconnection: upgrade\r\n") && !reported.contains("authorization"), "{reported}");
+        assert!(received.starts_with(&format!("{expected_line}\r\n")), "{received}");
+        assert!(received.contains("\r\nconnection: upgrade\r\n") && !received.contains("authorization"), "{received}");
         let switched = format!("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n{protocol}\r\n\r\n");
         stream.write_all(switched.as_bytes()).await.unwrap();
-        let response = head(&mut client).await;
+        let response = read_head(&mut client).await;
         assert!(
             response.starts_with("http/1.1 101 ") && response.contains("\r\nconnection: upgrade\r\n"),
             "{response}"
         );
         for line in protocol.lines() {
-            assert!(reported.contains(&format!("\r\n{line}\r\n")), "{line}: {reported}");
+            assert!(received.contains(&format!("\r\n{line}\r\n")), "{line}: {received}");
             assert!(response.contains(&format!("\r\n{line}\r\n")), "{line}: {response}");
         }
         // A client's first frame, which opens a stream. It is binary data.
-        passes!(client, stream, b"\x80\x03\x00\x01");
-        passes!(stream, client, b"\x80\x03\x00\x02");
+        assert_relayed!(client, stream, b"\x80\x03\x00\x01");
+        assert_relayed!(stream, client, b"\x80\x03\x00\x02");
         drop(client);
-        let end = timeout(TIMEOUT, stream.read(&mut [0; 4])).await.expect("the kubelet's connection stays");
+        let end = timeout(TIMEOUT, stream.read(&mut [0; 4])).await.expect("the kubelet's connection was not closed");
         // It does not matter here whether the connection closes cleanly.
         assert!(!matches!(end, Ok(1..)), "{end:?}");
     }
@@ -131,11 +131,11 @@ async fn clients_speak_spdy_and_websocket_with_the_kubelet() {
 #[tokio::test]
 async fn kubelet_error_is_returned_to_the_client() {
     let cluster = Cluster::start().await;
-    let kubelet = Kubelet::of(&cluster).await;
+    let kubelet = FakeKubelet::start(&cluster).await;
     let upgrade =
         [("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), ("x-stream-protocol-version", "v9.channel.k8s.io")];
     let reject = async {
-        let (_, mut stream) = kubelet.requests().await;
+        let (_, mut stream) = kubelet.accept_request().await;
         let rejection = "HTTP/1.1 403 Forbidden\r\nX-Accepted-Stream-Protocol-Versions: v4.channel.k8s.io\r\n\
                        Content-Type: text/plain\r\nContent-Length: 2\r\n\r\nno";
         stream.write_all(rejection.as_bytes()).await.unwrap();
@@ -150,9 +150,9 @@ async fn kubelet_error_is_returned_to_the_client() {
 #[tokio::test]
 async fn webhook_admits_exec_commands() {
     let cluster = Cluster::start().await;
-    let kubelet = Kubelet::of(&cluster).await;
+    let kubelet = FakeKubelet::start(&cluster).await;
     let hook = Hook::start(|_, _| {
-        patched(&json!([
+        patch_response(&json!([
             {"op": "replace", "path": "/command", "value": ["id", "-u"]},
             {"op": "add", "path": "/stderr", "value": true},
         ]))
@@ -160,7 +160,7 @@ async fn webhook_admits_exec_commands() {
     .await;
     let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CONNECT"], "resources": ["pods/exec"]});
     let webhook = json!({
-        "name": "exec.example.com", "clientConfig": hook.at("/"), "rules": [rule], "sideEffects": "None",
+        "name": "exec.example.com", "clientConfig": hook.url_config("/"), "rules": [rule], "sideEffects": "None",
         "admissionReviewVersions": ["v1"],
     });
     let path = "/apis/admissionregistration.k8s.io/v1/mutatingwebhookconfigurations";
@@ -169,20 +169,20 @@ async fn webhook_admits_exec_commands() {
     let upgrade =
         [("connection", "Upgrade"), ("upgrade", "SPDY/3.1"), ("x-stream-protocol-version", "v4.channel.k8s.io")];
     let reject = async {
-        let (reported, mut stream) = kubelet.requests().await;
+        let (received, mut stream) = kubelet.accept_request().await;
         stream.write_all(b"HTTP/1.1 403 Forbidden\r\nContent-Length: 2\r\n\r\nno").await.unwrap();
-        (reported, stream)
+        (received, stream)
     };
     let exec = "/api/v1/namespaces/a/pods/p/exec?command=ls&stdout=true";
-    let (rejected, (reported, _stream)) = tokio::join!(cluster.send("POST", exec, &upgrade, ""), reject);
+    let (rejected, (received, _stream)) = tokio::join!(cluster.send("POST", exec, &upgrade, ""), reject);
     assert_eq!(rejected.status, 403, "{}", rejected.text);
-    assert!(reported.starts_with("post /exec/a/p/c?output=1&error=1&command=id&command=-u http/1.1\r\n"), "{reported}");
+    assert!(received.starts_with("post /exec/a/p/c?output=1&error=1&command=id&command=-u http/1.1\r\n"), "{received}");
 }
 
 #[tokio::test]
 async fn websocket_token_is_not_forwarded() {
     let cluster = Cluster::start().await;
-    let kubelet = Kubelet::of(&cluster).await;
+    let kubelet = FakeKubelet::start(&cluster).await;
     let authorization = cluster.authorization();
     let token = URL_SAFE_NO_PAD.encode(authorization.trim().strip_prefix("Authorization: Bearer ").unwrap());
     let mut client = cluster.connect().await;
@@ -192,13 +192,13 @@ async fn websocket_token_is_not_forwarded() {
          Sec-WebSocket-Protocol: base64url.bearer.authorization.k8s.io.{token}, v5.channel.k8s.io\r\n\r\n"
     );
     client.write_all(request.as_bytes()).await.unwrap();
-    let (reported, _stream) = kubelet.requests().await;
-    assert!(reported.contains("\r\nsec-websocket-protocol: v5.channel.k8s.io\r\n"), "{reported}");
-    assert!(!reported.contains("bearer"), "{reported}");
+    let (received, _stream) = kubelet.accept_request().await;
+    assert!(received.contains("\r\nsec-websocket-protocol: v5.channel.k8s.io\r\n"), "{received}");
+    assert!(!received.contains("bearer"), "{received}");
 }
 
 /// Requests a WebSocket with the example key from RFC 6455.
-async fn websocket(cluster: &Cluster, path: &str, header: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
+async fn open_websocket(cluster: &Cluster, path: &str, header: &str) -> tokio_rustls::client::TlsStream<TcpStream> {
     let mut client = cluster.connect().await;
     let request = format!(
         "GET {path} HTTP/1.1\r\nHost: localhost\r\n{}Connection: Upgrade\r\nUpgrade: websocket\r\nOrigin: https://localhost\r\n\
@@ -214,8 +214,8 @@ const BINARY: u8 = 0x82;
 const CLOSE: u8 = 0x88;
 
 /// A frame's first byte and its payload.
-async fn frame(stream: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
-    let first = timeout(TIMEOUT, stream.read_u8()).await.expect("no frame comes").unwrap();
+async fn read_frame(stream: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
+    let first = timeout(TIMEOUT, stream.read_u8()).await.expect("timed out waiting for a frame").unwrap();
     let length = match stream.read_u8().await.unwrap() {
         126 => stream.read_u16().await.unwrap(),
         short => short.into(),
@@ -226,43 +226,43 @@ async fn frame(stream: &mut (impl AsyncRead + Unpin)) -> (u8, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn a_websocket_carries_a_watch_event_by_event() {
+async fn websocket_watch_sends_one_frame_per_event() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     for name in ["x", "y"] {
         cluster.post(&maps, &json!({"metadata": {"name": name}})).await;
     }
-    for (accept, kind, begin) in [
+    for (accept, opcode, prefix) in [
         ("Accept: application/json", TEXT, &br#"{"type":"ADDED","object":{"#[..]),
         ("Accept: application/vnd.kubernetes.protobuf", BINARY, b"\x0a\x05ADDED"),
     ] {
-        let mut client = websocket(&cluster, &format!("{maps}?watch=1&timeoutSeconds=1"), accept).await;
-        let response = head(&mut client).await;
+        let mut client = open_websocket(&cluster, &format!("{maps}?watch=1&timeoutSeconds=1"), accept).await;
+        let response = read_head(&mut client).await;
         assert!(
             response.starts_with("http/1.1 101 ") && response.contains("s3pplmbitxaq9kygzzhzrbk+xoo="),
             "{response}"
         );
         for _ in ["x", "y"] {
-            let (first, event) = frame(&mut client).await;
-            assert!(first == kind && event.starts_with(begin), "{first} {}", event.escape_ascii());
+            let (first, event) = read_frame(&mut client).await;
+            assert!(first == opcode && event.starts_with(prefix), "{first} {}", event.escape_ascii());
         }
-        assert_eq!(frame(&mut client).await.0, CLOSE);
+        assert_eq!(read_frame(&mut client).await.0, CLOSE);
     }
 }
 
 #[tokio::test]
-async fn a_websocket_carries_a_log() {
+async fn streams_logs_over_a_websocket() {
     let cluster = Cluster::start().await;
-    let kubelet = Kubelet::of(&cluster).await;
-    for (protocol, kind, line) in [("binary.k8s.io", BINARY, "hi\n"), ("base64.binary.k8s.io", TEXT, "aGkK")] {
+    let kubelet = FakeKubelet::start(&cluster).await;
+    for (protocol, opcode, line) in [("binary.k8s.io", BINARY, "hi\n"), ("base64.binary.k8s.io", TEXT, "aGkK")] {
         let offer = format!("Sec-WebSocket-Protocol: other, {protocol}");
-        let mut client = websocket(&cluster, "/api/v1/namespaces/a/pods/p/log", &offer).await;
-        let (_, mut log) = kubelet.requests().await;
+        let mut client = open_websocket(&cluster, "/api/v1/namespaces/a/pods/p/log", &offer).await;
+        let (_, mut log) = kubelet.accept_request().await;
         log.write_all(b"HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: 3\r\n\r\nhi\n").await.unwrap();
-        let response = head(&mut client).await;
+        let response = read_head(&mut client).await;
         assert!(response.contains(&format!("\r\nsec-websocket-protocol: {protocol}\r\n")), "{response}");
-        assert_eq!(frame(&mut client).await, (kind, Vec::new()));
-        assert_eq!(frame(&mut client).await, (kind, line.into()));
-        assert_eq!(frame(&mut client).await.0, CLOSE);
+        assert_eq!(read_frame(&mut client).await, (opcode, Vec::new()));
+        assert_eq!(read_frame(&mut client).await, (opcode, line.into()));
+        assert_eq!(read_frame(&mut client).await.0, CLOSE);
     }
 }

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::Cluster;
-use crate::hook::{Hook, patched};
+use crate::hook::{Hook, patch_response};
 
 #[tokio::test]
 async fn reviews_pass_through_admission() {
@@ -30,18 +30,20 @@ async fn body_is_validated_after_mutating_webhooks() {
     let created = cluster.post("/api/v1/namespaces/a/pods", &pod).await;
     assert_eq!(created.status, 201, "{}", created.text);
     let hook = Hook::start(|path, _| match path.split('?').next() {
-        Some("/change") => patched(&json!([{"op": "add", "path": "/target/name", "value": "n1"}])),
+        Some("/change") => patch_response(&json!([{"op": "add", "path": "/target/name", "value": "n1"}])),
         _ => Some(json!({"allowed": true})),
     })
     .await;
-    let all = ["pods/binding", "serviceaccounts/token", "pods/eviction"];
-    for (sort, path, resources) in [("mutating", "/change", &all[..1]), ("validating", "/judge", &all[..])] {
+    let subresources = ["pods/binding", "serviceaccounts/token", "pods/eviction"];
+    for (phase, path, resources) in
+        [("mutating", "/change", &subresources[..1]), ("validating", "/judge", &subresources[..])]
+    {
         let rule = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["CREATE"], "resources": resources});
         let webhook = json!({
-            "name": "all.example.com", "clientConfig": hook.at(path), "rules": [rule], "sideEffects": "None",
+            "name": "all.example.com", "clientConfig": hook.url_config(path), "rules": [rule], "sideEffects": "None",
             "admissionReviewVersions": ["v1"],
         });
-        let path = format!("/apis/admissionregistration.k8s.io/v1/{sort}webhookconfigurations");
+        let path = format!("/apis/admissionregistration.k8s.io/v1/{phase}webhookconfigurations");
         let created = cluster.post(&path, &json!({"metadata": {"name": "all"}, "webhooks": [webhook]})).await;
         assert_eq!(created.status, 201, "{}", created.text);
     }
@@ -50,11 +52,11 @@ async fn body_is_validated_after_mutating_webhooks() {
         ("serviceaccounts/default/token", json!({"spec": {}})),
         ("pods/p/eviction", json!({"metadata": {"name": "p"}})),
     ] {
-        let done = cluster.post(&format!("/api/v1/namespaces/a/{path}"), &body).await;
-        assert_eq!(done.status, 201, "{path}: {}", done.text);
+        let created = cluster.post(&format!("/api/v1/namespaces/a/{path}"), &body).await;
+        assert_eq!(created.status, 201, "{path}: {}", created.text);
     }
-    let result: Vec<Value> = hook.requests("/judge").iter().map(|request| request["object"].clone()).collect();
-    let [binding, token, eviction] = &result[..] else { panic!("{result:?}") };
+    let objects: Vec<Value> = hook.requests("/judge").iter().map(|request| request["object"].clone()).collect();
+    let [binding, token, eviction] = &objects[..] else { panic!("{objects:?}") };
     assert_eq!(binding["target"]["name"], "n1");
     assert_eq!(token["metadata"]["uid"], account.json()["metadata"]["uid"]);
     assert_eq!(eviction["metadata"]["name"], "p");
@@ -64,10 +66,10 @@ async fn body_is_validated_after_mutating_webhooks() {
 async fn component_statuses_follow_the_store_and_the_leases() {
     let cluster = Cluster::start().await;
     let health = |status: &Value| status["conditions"][0]["status"].as_str().unwrap().to_owned();
-    let all = cluster.get("/api/v1/componentstatuses").await.json();
-    let all: Vec<_> =
-        all["items"].as_array().unwrap().iter().map(|s| format!("{} {}", s["metadata"]["name"], health(s))).collect();
-    assert_eq!(all, [r#""controller-manager" False"#, r#""scheduler" False"#, r#""etcd-0" True"#]);
+    let list = cluster.get("/api/v1/componentstatuses").await.json();
+    let statuses: Vec<_> =
+        list["items"].as_array().unwrap().iter().map(|s| format!("{} {}", s["metadata"]["name"], health(s))).collect();
+    assert_eq!(statuses, [r#""controller-manager" False"#, r#""scheduler" False"#, r#""etcd-0" True"#]);
 
     let renewed = trireme_machinery::time::format_micro(jiff::Timestamp::now());
     let spec = json!({"holderIdentity": "a", "leaseDurationSeconds": 600, "renewTime": renewed});

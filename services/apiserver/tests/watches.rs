@@ -12,26 +12,26 @@ fn change(kind: &str, name: &str) -> (String, String) {
 async fn watch_reports_objects_entering_and_leaving_its_selection() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let x = cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": {"tier": "back"}}})).await;
-    let path = format!("{maps}?watch=1&resourceVersion={}&labelSelector=tier%3Dfront", x.version());
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x", "labels": {"tier": "back"}}})).await;
+    let path = format!("{maps}?watch=1&resourceVersion={}&labelSelector=tier%3Dfront", created.version());
     let mut watch = cluster.watch(&path).await;
-    let labelled = |tier: &str| json!({"metadata": {"labels": {"tier": tier}}});
-    let entered = cluster.merge(&format!("{maps}/x"), &labelled("front")).await;
+    let with_tier = |tier: &str| json!({"metadata": {"labels": {"tier": tier}}});
+    let entered = cluster.merge(&format!("{maps}/x"), &with_tier("front")).await;
     cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "1"}})).await;
-    let left = cluster.merge(&format!("{maps}/x"), &labelled("back")).await;
+    let left = cluster.merge(&format!("{maps}/x"), &with_tier("back")).await;
     cluster.merge(&format!("{maps}/x"), &json!({"data": {"k": "2"}})).await;
-    cluster.merge(&format!("{maps}/x"), &labelled("front")).await;
+    cluster.merge(&format!("{maps}/x"), &with_tier("front")).await;
     cluster.delete(&format!("{maps}/x")).await;
     let first = watch.next().await.unwrap();
     assert_eq!((first["type"].as_str(), &first["object"]), (Some("ADDED"), &entered.json()));
-    assert_eq!(watch.change().await, change("MODIFIED", "x"));
+    assert_eq!(watch.next_change().await, change("MODIFIED", "x"));
     // The event has the object as it last matched, with the version at which it stopped matching.
-    let gone = watch.next().await.unwrap();
-    assert_eq!(gone["type"], "DELETED");
-    assert_eq!(gone["object"]["metadata"]["labels"]["tier"], "front");
-    assert_eq!(gone["object"]["metadata"]["resourceVersion"].as_str(), Some(left.version().as_str()));
-    assert_eq!(watch.change().await, change("ADDED", "x"));
-    assert_eq!(watch.change().await, change("DELETED", "x"));
+    let deleted = watch.next().await.unwrap();
+    assert_eq!(deleted["type"], "DELETED");
+    assert_eq!(deleted["object"]["metadata"]["labels"]["tier"], "front");
+    assert_eq!(deleted["object"]["metadata"]["resourceVersion"].as_str(), Some(left.version().as_str()));
+    assert_eq!(watch.next_change().await, change("ADDED", "x"));
+    assert_eq!(watch.next_change().await, change("DELETED", "x"));
 }
 
 #[tokio::test]
@@ -44,8 +44,8 @@ async fn initial_events_end_with_a_bookmark() {
     let options =
         "watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan&timeoutSeconds=1";
     let mut watch = cluster.watch(&format!("{maps}?{options}")).await;
-    assert_eq!(watch.change().await, change("ADDED", "x"));
-    assert_eq!(watch.change().await, change("ADDED", "y"));
+    assert_eq!(watch.next_change().await, change("ADDED", "x"));
+    assert_eq!(watch.next_change().await, change("ADDED", "y"));
     let end = watch.next().await.unwrap();
     assert_eq!(end["type"], "BOOKMARK");
     assert_eq!(end["object"]["metadata"]["annotations"]["k8s.io/initial-events-end"], "true");
@@ -56,9 +56,9 @@ async fn initial_events_end_with_a_bookmark() {
 async fn expired_revision_is_reported_as_an_event() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
-    let x = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
-    let at: i64 = x.version().parse().unwrap();
-    let request = trireme_proto::etcdserverpb::CompactionRequest { revision: at, ..Default::default() };
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
+    let revision: i64 = created.version().parse().unwrap();
+    let request = trireme_proto::etcdserverpb::CompactionRequest { revision, ..Default::default() };
     cluster.store().await.compact(request).await.unwrap();
     let mut cluster = cluster;
     cluster.kill_api();
@@ -71,7 +71,7 @@ async fn expired_revision_is_reported_as_an_event() {
 }
 
 #[tokio::test]
-async fn a_watch_resumes_after_the_server_died() {
+async fn watch_resumes_after_a_server_crash() {
     let mut cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let first = cluster.post(&maps, &json!({"metadata": {"name": "x0"}})).await;
@@ -83,7 +83,7 @@ async fn a_watch_resumes_after_the_server_died() {
     cluster.ready().await;
     let mut watch = cluster.watch(&format!("{maps}?watch=1&resourceVersion={}", first.version())).await;
     for n in 1..20 {
-        assert_eq!(watch.change().await, change("ADDED", &format!("x{n}")));
+        assert_eq!(watch.next_change().await, change("ADDED", &format!("x{n}")));
     }
 }
 
@@ -94,12 +94,12 @@ async fn zero_and_huge_timeouts_keep_the_watch_open() {
     let mut default = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds=0")).await;
     let mut endless = cluster.watch(&format!("{maps}?watch=1&timeoutSeconds={}", i64::MAX)).await;
     cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
-    assert_eq!(default.change().await, change("ADDED", "x"));
-    assert_eq!(endless.change().await, change("ADDED", "x"));
+    assert_eq!(default.next_change().await, change("ADDED", "x"));
+    assert_eq!(endless.next_change().await, change("ADDED", "x"));
 }
 
 #[tokio::test]
-async fn a_table_shows_the_end_of_the_initial_events() {
+async fn table_watch_marks_the_end_of_initial_events() {
     let cluster = Cluster::start().await;
     let maps = cluster.namespace("a").await;
     let query = "watch=1&timeoutSeconds=1&allowWatchBookmarks=1&sendInitialEvents=1&resourceVersionMatch=NotOlderThan";

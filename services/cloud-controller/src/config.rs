@@ -69,11 +69,11 @@ pub(crate) struct LocalArgs {
     /// Addresses for load balancers; without it Services are not managed
     #[arg(long, value_name = "CIDR")]
     pub(crate) load_balancer_pool: Option<Cidr>,
-    /// Answer ARP for the load balancers on this interface, so that other hosts of its network reach them. Adds routing
-    /// rules, so use it in a network namespace of its own
+    /// Answer ARP requests for load balancer addresses on this interface, so that other hosts on its network can reach
+    /// them. Adds routing rules, so use it in a dedicated network namespace
     #[arg(long, value_name = "NAME", requires = "load_balancer_pool", value_parser = parse_interface)]
     pub(crate) load_balancer_interface: Option<String>,
-    /// Publish a load balancer's TCP port at a local address, as PORT=ADDRESS, such as 80=127.0.0.1:8080
+    /// Publish a load balancer's TCP port on a local address, as PORT=ADDRESS, such as 80=127.0.0.1:8080
     #[arg(long, value_name = "PORT=ADDRESS,…", value_delimiter = ',', requires = "load_balancer_pool",
         value_parser = parse_published_port)]
     pub(crate) publish: Vec<PublishedPort>,
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_or_ineffective_flags_are_named() {
+    fn rejects_invalid_or_ineffective_flags() {
         for (line, flag) in [
             ("--cloud-provider=aws", "--cloud-provider"),
             ("--cloud-provider=none --load-balancer-pool=10.0.0.0/24", "--load-balancer-pool"),

@@ -1,7 +1,7 @@
 //! The local provider's inventory: a directory with a file `NODE.json` for each running instance.
 //!
-//! The program that starts an instance registers it, and deregisters it only after stopping it on purpose. The file of an
-//! instance that crashed, froze or lost its network stays, so its Node is not deleted.
+//! The process that starts an instance registers it, and deregisters it only after stopping it on purpose. The file of
+//! an instance that crashed, hung or lost its network remains, so its Node is not deleted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -29,7 +29,7 @@ pub struct Entry {
 /// # Errors
 /// The file cannot be written.
 pub fn register(directory: &Path, node: &str, entry: Entry) -> anyhow::Result<()> {
-    let path = file(directory, node);
+    let path = entry_path(directory, node);
     let write = || -> io::Result<()> {
         fs::create_dir_all(directory)?;
         let temporary = path.with_extension("new");
@@ -46,14 +46,14 @@ pub fn register(directory: &Path, node: &str, entry: Entry) -> anyhow::Result<()
 /// # Errors
 /// The file cannot be removed.
 pub fn deregister(directory: &Path, node: &str) -> anyhow::Result<()> {
-    let path = file(directory, node);
+    let path = entry_path(directory, node);
     match fs::remove_file(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         result => result.with_context(|| format!("failed to remove {}", path.display())),
     }
 }
 
-/// The entries by node name. One unreadable file fails the whole, because skipping it would look like a removal.
+/// The entries by node name. One unreadable file fails the call, because skipping it would look like a removal.
 pub(crate) fn read(directory: &Path) -> anyhow::Result<BTreeMap<String, Entry>> {
     let mut entries = BTreeMap::new();
     for item in fs::read_dir(directory).with_context(|| format!("failed to read {}", directory.display()))? {
@@ -69,7 +69,7 @@ pub(crate) fn read(directory: &Path) -> anyhow::Result<BTreeMap<String, Entry>> 
     Ok(entries)
 }
 
-fn file(directory: &Path, node: &str) -> PathBuf {
+fn entry_path(directory: &Path, node: &str) -> PathBuf {
     directory.join(format!("{node}{SUFFIX}"))
 }
 
@@ -78,7 +78,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn registration_can_be_repeated_and_a_damaged_file_is_not_a_removal() {
+    fn registration_is_idempotent_and_a_corrupt_file_is_an_error() {
         let directory = tempfile::tempdir().unwrap();
         let directory = directory.path();
         let entry = Entry { address: Ipv4Addr::new(10, 0, 0, 1), proxy_health_port: 10256 };

@@ -9,7 +9,7 @@
 //!
 //! Invariants:
 //! - Provider calls cannot be fenced, so each is idempotent by the object's UID.
-//! - An address in a Service's status is never given to another Service, whatever the database holds.
+//! - An address in a Service's status is never given to another Service, regardless of the database's contents.
 //! - A Node is deleted only if it is not Ready and its instance is known to be removed.
 
 mod config;

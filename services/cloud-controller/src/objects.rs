@@ -16,7 +16,8 @@ pub(crate) fn label<'a>(object: &'a impl Object, key: &str) -> Option<&'a str> {
 }
 
 pub(crate) trait ServiceExt {
-    /// Whether the Service should have a load balancer of this provider. One with a class belongs to another controller.
+    /// Whether the Service should have a load balancer of this provider. One with a class belongs to another
+    /// controller.
     fn wants_load_balancer(&self) -> bool;
     fn ports(&self) -> &[ServicePort];
     fn ingress(&self) -> &[LoadBalancerIngress];

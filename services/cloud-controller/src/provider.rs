@@ -1,4 +1,5 @@
-//! The interfaces of a cloud provider. Any call may be repeated, also by a former leader, and must then change nothing.
+//! The interfaces of a cloud provider. Every call must be idempotent, because it may be repeated, even by a former
+//! leader.
 
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use trireme_machinery::cidr::Cidr;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 /// The counter of failed calls.
-pub(crate) const ERRORS: &str = "trireme_cloud_provider_errors_total";
+pub(crate) const ERRORS_METRIC: &str = "trireme_cloud_provider_errors_total";
 
 /// What a provider supports. A controller runs only if its interface is present.
 #[derive(Default)]
@@ -25,7 +26,7 @@ pub(crate) async fn call<T>(name: &'static str, call: impl Future<Output = anyho
     let span = span(name).kind(Kind::Client).start();
     call.instrument(span.clone()).await.inspect_err(|error| {
         span.fail(format!("{error:#}"));
-        metrics::counter!(ERRORS).increment(1);
+        metrics::counter!(ERRORS_METRIC).increment(1);
     })
 }
 

@@ -1,4 +1,4 @@
-//! The entry point: starts the informers and the provider, and runs the controllers while this replica leads.
+//! The entry point: starts the informers and the provider, and runs the controllers while this replica is the leader.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Service};
 use trireme_client::{Client, Config, Informer, ShardLease, Store, Tasks, delegation, leases};
 use trireme_service::health::Scope;
-use trireme_service::{Context, Harness, complain};
+use trireme_service::{Context, Harness, report_startup_error};
 
 use crate::config::{Args, ProviderName};
 use crate::controllers::{self, Cluster};
@@ -22,7 +22,7 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
 pub fn main() -> ExitCode {
     let args: Args = match trireme_service::parse() {
         Ok(args) => args,
-        Err(error) => return complain(SERVICE, &error.into()),
+        Err(error) => return report_startup_error(SERVICE, &error.into()),
     };
     Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context))
 }
@@ -37,10 +37,10 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         ProviderName::Local => local::start(&args.local, services.store(), &tasks).await?,
         ProviderName::None => Provider::default(),
     };
-    metrics::counter!(provider::ERRORS).increment(0);
+    metrics::counter!(provider::ERRORS_METRIC).increment(0);
     tasks.spawn("pending-gauge", report_pending(services.store()));
     let synced = context.health.flag("informer-sync", Scope::Ready);
-    context.serve_secure_pages(&args.serving, args.secure_port, delegation::guard(&args.serving, &tasks)?).await?;
+    context.serve_secure_endpoints(&args.serving, args.secure_port, delegation::guard(&args.serving, &tasks)?).await?;
 
     let host = trireme_service::hostname()?;
     let settings = leases::Settings::single(LEASE, host.clone()).duration(args.leader_elect_lease_duration);

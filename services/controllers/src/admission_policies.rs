@@ -23,7 +23,7 @@ struct Policies {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let policies = cluster.admission_policies();
-    let controller = cluster.leading(NAME).watch(&policies, |policy| vec![policy.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&policies, |policy| vec![policy.key()]);
     let reconciler =
         Policies { client: cluster.client.clone(), policies: policies.store(), definitions: cluster.definitions() };
     (controller, Arc::new(reconciler))
@@ -36,17 +36,18 @@ fn is_status_current(policy: &ValidatingAdmissionPolicy) -> bool {
 }
 
 impl Policies {
-    /// The built-in kinds, and those that are defined in a group that the policy names.
+    /// The built-in kinds, plus the custom kinds of every group that the policy refers to.
     async fn kinds(&self, policy: &Value) -> Result<Registry, ReconcileError> {
         let mut kinds = Registry::builtin().clone();
         let groups = typing::groups(policy);
         if groups.iter().all(|group| group == "*" || kinds.has_group(group)) {
             return Ok(kinds);
         }
-        // Definitions are large and policies rarely change, so they are not cached.
+        // CRDs are large and policies rarely change, so they are not cached.
         for definition in self.definitions.list(&ListParams::default()).await?.items {
-            let named = definition.value()["spec"]["group"].as_str().is_some_and(|of| groups.iter().any(|g| g == of));
-            let defined = if named { custom::define(definition.value()) } else { None };
+            let is_referenced =
+                definition.value()["spec"]["group"].as_str().is_some_and(|group| groups.iter().any(|g| g == group));
+            let defined = if is_referenced { custom::define(definition.value()) } else { None };
             defined.into_iter().flat_map(|defined| defined.served).for_each(|kind| kinds.insert(kind));
         }
         Ok(kinds)
@@ -58,8 +59,8 @@ fn status(policy: &Value, kinds: &Registry, generation: i64) -> Value {
     let warnings = typing::warnings(policy, kinds).into_iter();
     let warnings: Vec<Value> =
         warnings.map(|warning| json!({"fieldRef": warning.field, "warning": warning.text})).collect();
-    let checked = if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
-    json!({"observedGeneration": generation, "typeChecking": checked})
+    let type_checking = if warnings.is_empty() { json!({}) } else { json!({"expressionWarnings": warnings}) };
+    json!({"observedGeneration": generation, "typeChecking": type_checking})
 }
 
 #[async_trait::async_trait]
@@ -110,12 +111,12 @@ mod tests {
     #[test]
     fn type_errors_are_reported_in_the_status() {
         let mut policy = serde_json::to_value(policy(1, None)).unwrap();
-        let wrong = status(&policy, Registry::builtin(), 1);
-        let warning = &wrong["typeChecking"]["expressionWarnings"][0];
+        let reported = status(&policy, Registry::builtin(), 1);
+        let warning = &reported["typeChecking"]["expressionWarnings"][0];
         assert_eq!(warning["fieldRef"], "spec.validations[0].expression");
         assert!(warning["warning"].as_str().unwrap().starts_with("apps/v1, Kind=Deployment: ERROR: "), "{warning}");
         policy["spec"]["validations"][0]["expression"] = json!("object.spec.replicas < 1");
-        let right = json!({"observedGeneration": 3, "typeChecking": {}});
-        assert_eq!(status(&policy, Registry::builtin(), 3), right);
+        let expected = json!({"observedGeneration": 3, "typeChecking": {}});
+        assert_eq!(status(&policy, Registry::builtin(), 3), expected);
     }
 }

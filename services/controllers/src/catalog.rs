@@ -1,6 +1,6 @@
 //! The names that `--controllers` accepts.
 
-/// Each controller's name, followed by the other names that Kubernetes has for it. Any may end in `-controller`.
+/// Each controller's name, followed by its Kubernetes aliases. Any of them may have a `-controller` suffix.
 const NAMES: &[&[&str]] = &[
     &["bootstrap-signer", "bootstrapsigner"],
     &["certificatesigningrequest-approving", "csrapproving"],
@@ -57,7 +57,7 @@ pub(crate) fn unknown(entries: &[String]) -> Vec<&str> {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn typos_are_found_and_upstream_names_are_not_typos() {
+    fn reports_unknown_names_and_accepts_upstream_aliases() {
         let entries = ["*", "-node-lifecycle-controller", "garbagecollector", "jobs", "-deploymnet"].map(str::to_owned);
         assert_eq!(super::unknown(&entries), ["jobs", "deploymnet"]);
     }

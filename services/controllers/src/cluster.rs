@@ -2,7 +2,7 @@
 //!
 //! A controller whose keys and writes are namespaced runs in the worker's *shards* ([`Cluster::controller`]), and its
 //! informers cache only those shards. In a split shard, other workers reconcile other keys of the same namespace.
-//! A cluster-wide controller ([`Cluster::leading`]) runs only on the *leader*, and its
+//! A cluster-wide controller ([`Cluster::leader_controller`]) runs only on the *leader*, and its
 //! informers are empty on other workers. Every worker caches all Nodes.
 
 use std::collections::BTreeMap;
@@ -25,8 +25,8 @@ use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttributesClass};
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use trireme_client::informer::Builder;
 use trireme_client::{
-    Api, ApiResource, Client, Clock, Controller, DynObject, EventRecorder, Informer, Kept, Known, ServiceAccounts,
-    ShardLease, Store, Tasks, storage,
+    Api, ApiResource, Cacheable, Client, Clock, Controller, DynObject, EventRecorder, Informer, ServiceAccounts,
+    ShardLease, Store, Tasks, TypedResource, storage,
 };
 
 use crate::common::{label_index, owner, pods};
@@ -44,7 +44,7 @@ pub(crate) const POD_NODE: &str = "node";
 pub(crate) const POD_CLAIM: &str = "claim";
 /// Index of ReplicaSets, ReplicationControllers and Jobs, with the same values as [`POD_CONTROLLER`].
 pub(crate) const OWNER: &str = "owner";
-/// Index of all claims by the volume that they name; those that name none are at the empty string.
+/// Index of all claims by the volume that they name; unbound claims are under the empty string.
 pub(crate) const CLAIM_VOLUME: &str = "volume";
 /// Index of PersistentVolumes by `namespace/claim` of their `claimRef`.
 pub(crate) const VOLUME_CLAIM: &str = "claim";
@@ -57,7 +57,7 @@ pub(crate) fn orphans_of(namespace: &str) -> String {
 }
 
 /// An object's value in the [`POD_CONTROLLER`] or [`OWNER`] index.
-fn by_controller(object: &impl Known) -> Vec<String> {
+fn by_controller(object: &impl TypedResource) -> Vec<String> {
     match owner::controller_of(object.meta()) {
         Some(reference) => vec![reference.uid.clone()],
         None => vec![orphans_of(object.identity().namespace)],
@@ -65,7 +65,7 @@ fn by_controller(object: &impl Known) -> Vec<String> {
 }
 
 /// The Pods that an owner controls, and the orphans that it might adopt.
-pub(crate) fn candidate_pods(pods: &Store<Pod>, owner: &impl Kept) -> Vec<Arc<Pod>> {
+pub(crate) fn candidate_pods(pods: &Store<Pod>, owner: &impl Cacheable) -> Vec<Arc<Pod>> {
     candidates(pods, POD_CONTROLLER, owner)
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn candidate_sets(sets: &Store<ReplicaSet>, owner: &Deployment) -> Ve
     candidates(sets, OWNER, owner)
 }
 
-fn candidates<K: Kept>(objects: &Store<K>, index: &'static str, owner: &impl Kept) -> Vec<Arc<K>> {
+fn candidates<K: Cacheable>(objects: &Store<K>, index: &'static str, owner: &impl Cacheable) -> Vec<Arc<K>> {
     let mut candidates = objects.by_index(index, owner.uid());
     let namespace = owner.identity().namespace;
     // An owner reference that crosses namespaces is invalid.
@@ -125,15 +125,15 @@ impl Cluster {
 
     /// A sharded controller. Its keys and writes must be namespaced, or be Namespaces.
     pub(crate) fn controller(&self, name: &'static str) -> Controller {
-        self.under(name, self.leases.as_ref().map(|leases| &leases.shards))
+        self.with_lease(name, self.leases.as_ref().map(|leases| &leases.shards))
     }
 
     /// A controller that one worker runs for the whole cluster.
-    pub(crate) fn leading(&self, name: &'static str) -> Controller {
-        self.under(name, self.leases.as_ref().map(|leases| &leases.leader))
+    pub(crate) fn leader_controller(&self, name: &'static str) -> Controller {
+        self.with_lease(name, self.leases.as_ref().map(|leases| &leases.leader))
     }
 
-    fn under(&self, name: &'static str, lease: Option<&ShardLease>) -> Controller {
+    fn with_lease(&self, name: &'static str, lease: Option<&ShardLease>) -> Controller {
         let mut controller = Controller::new(name).clock(&self.clock).trace_window(self.config.trace_window);
         if let Some(period) = self.config.resync_period() {
             controller = controller.resync(period);
@@ -144,7 +144,7 @@ impl Cluster {
         }
     }
 
-    /// A recorder of events of this component.
+    /// An event recorder for this component.
     pub(crate) fn events(&self, component: &str) -> EventRecorder {
         EventRecorder::new(&self.client, component, "", &self.clock, &self.tasks)
     }
@@ -160,41 +160,44 @@ impl Cluster {
         ];
         let counts: Vec<_> = counts.into_iter().flatten().collect();
         // Only shards that every informer has counted.
-        let known = counts.first().into_iter().flat_map(BTreeMap::keys);
+        let shards = counts.first().into_iter().flat_map(BTreeMap::keys);
         let sum = |shard: &u32| counts.iter().map(|count| count.get(shard).copied()).sum::<Option<u64>>();
-        known.filter_map(|shard| Some((*shard, sum(shard)?))).collect()
+        shards.filter_map(|shard| Some((*shard, sum(shard)?))).collect()
     }
 
     /// The sum of [`Self::weights`], without visiting any object.
     pub(crate) fn total_weight(&self) -> usize {
-        self.cached::<Namespace>() + self.cached::<Pod>() + self.cached::<Deployment>() + self.cached::<Service>()
+        self.cached_count::<Namespace>()
+            + self.cached_count::<Pod>()
+            + self.cached_count::<Deployment>()
+            + self.cached_count::<Service>()
     }
 
-    fn cached<K: Kept>(&self) -> usize {
+    fn cached_count<K: Cacheable>(&self) -> usize {
         self.informers.started::<K>().map_or(0, |informer| informer.store().len())
     }
 
     // --- sharded informers
 
-    fn sharded<K: Known>(&self) -> Builder<K> {
+    fn sharded<K: TypedResource>(&self) -> Builder<K> {
         self.within_shards(Informer::builder(&self.reader))
     }
 
-    fn within_shards<K: Kept>(&self, informer: Builder<K>) -> Builder<K> {
+    fn within_shards<K: Cacheable>(&self, informer: Builder<K>) -> Builder<K> {
         match &self.leases {
             Some(leases) => informer.within(&leases.shards),
             None => informer,
         }
     }
 
-    /// An unshared informer of the worker's shards, configured by `informer`.
-    pub(crate) fn in_shards<K: Kept>(
+    /// An unshared informer of the worker's shards, customized by `configure`.
+    pub(crate) fn in_shards<K: Cacheable>(
         &self,
         resource: &ApiResource,
-        informer: impl FnOnce(Builder<K>) -> Builder<K>,
+        configure: impl FnOnce(Builder<K>) -> Builder<K>,
     ) -> Informer<K> {
         let all = Informer::<K>::dynamic(&self.reader, resource);
-        self.within_shards(informer(all)).start(&self.tasks)
+        self.within_shards(configure(all)).start(&self.tasks)
     }
 
     pub(crate) fn deployments(&self) -> Informer<Deployment> {
@@ -209,7 +212,7 @@ impl Cluster {
         self.informers.shared(|| self.owned())
     }
 
-    fn owned<K: Known>(&self) -> Informer<K> {
+    fn owned<K: TypedResource>(&self) -> Informer<K> {
         self.sharded().index(OWNER, by_controller).start(&self.tasks)
     }
 
@@ -310,11 +313,11 @@ impl Cluster {
 
     // --- informers of the leader
 
-    fn whole<K: Known>(&self) -> Builder<K> {
-        self.within_lead(Informer::builder(&self.reader))
+    fn leader_only<K: TypedResource>(&self) -> Builder<K> {
+        self.within_leader_lease(Informer::builder(&self.reader))
     }
 
-    fn within_lead<K: Kept>(&self, informer: Builder<K>) -> Builder<K> {
+    fn within_leader_lease<K: Cacheable>(&self, informer: Builder<K>) -> Builder<K> {
         match &self.leases {
             Some(leases) => informer.within(&leases.leader),
             None => informer,
@@ -322,47 +325,47 @@ impl Cluster {
     }
 
     pub(crate) fn node_leases(&self) -> Informer<Lease> {
-        let start = || self.whole().namespace("kube-node-lease").start(&self.tasks);
+        let start = || self.leader_only().namespace("kube-node-lease").start(&self.tasks);
         self.informers.shared(start)
     }
 
     pub(crate) fn cluster_roles(&self) -> Informer<ClusterRole> {
-        self.informers.shared(|| self.whole().start(&self.tasks))
+        self.informers.shared(|| self.leader_only().start(&self.tasks))
     }
 
     pub(crate) fn volumes(&self) -> Informer<PersistentVolume> {
         let claim = |volume: &PersistentVolume| volumes::claim_key(volume).iter().map(ToString::to_string).collect();
-        self.informers.shared(|| self.whole().index(VOLUME_CLAIM, claim).start(&self.tasks))
+        self.informers.shared(|| self.leader_only().index(VOLUME_CLAIM, claim).start(&self.tasks))
     }
 
     pub(crate) fn storage_classes(&self) -> Informer<StorageClass> {
-        self.informers.shared(|| self.whole().start(&self.tasks))
+        self.informers.shared(|| self.leader_only().start(&self.tasks))
     }
 
     pub(crate) fn volume_classes(&self) -> Informer<VolumeAttributesClass> {
-        self.informers.shared(|| self.whole().start(&self.tasks))
+        self.informers.shared(|| self.leader_only().start(&self.tasks))
     }
 
     pub(crate) fn signing_requests(&self) -> Informer<CertificateSigningRequest> {
-        self.informers.shared(|| self.whole().start(&self.tasks))
+        self.informers.shared(|| self.leader_only().start(&self.tasks))
     }
 
     /// The Secrets that are bootstrap tokens.
     pub(crate) fn bootstrap_tokens(&self) -> Informer<Secret> {
-        let of_type = format!("type={}", bootstrap::TYPE);
-        let start = || self.whole().namespace(bootstrap::NAMESPACE).fields(of_type).start(&self.tasks);
+        let selector = format!("type={}", bootstrap::TYPE);
+        let start = || self.leader_only().namespace(bootstrap::NAMESPACE).fields(selector).start(&self.tasks);
         self.informers.shared(start)
     }
 
     /// An unshared informer of `kube-public/cluster-info`.
     pub(crate) fn cluster_info(&self) -> Informer<ConfigMap> {
         let name = format!("metadata.name={}", bootstrap::signer::CONFIG_MAP);
-        self.whole().namespace(bootstrap::signer::NAMESPACE).fields(name).start(&self.tasks)
+        self.leader_only().namespace(bootstrap::signer::NAMESPACE).fields(name).start(&self.tasks)
     }
 
     /// An unshared informer.
     pub(crate) fn admission_policies(&self) -> Informer<ValidatingAdmissionPolicy> {
-        self.whole().start(&self.tasks)
+        self.leader_only().start(&self.tasks)
     }
 
     /// CustomResourceDefinitions, uncached, for occasional reads.
@@ -373,25 +376,25 @@ impl Cluster {
     /// The claims of all namespaces.
     pub(crate) fn all_claims(&self) -> Informer<PersistentVolumeClaim> {
         let volume = |claim: &PersistentVolumeClaim| vec![storage::volume_name(claim).unwrap_or_default().to_owned()];
-        self.cluster_wide.shared(|| self.whole().index(CLAIM_VOLUME, volume).start(&self.tasks))
+        self.cluster_wide.shared(|| self.leader_only().index(CLAIM_VOLUME, volume).start(&self.tasks))
     }
 
     /// Like [`Self::for_leader`], for metadata only.
-    pub(crate) fn metadata<K: Kept>(
+    pub(crate) fn metadata<K: Cacheable>(
         &self,
         resource: &ApiResource,
-        informer: impl FnOnce(Builder<K>) -> Builder<K>,
+        configure: impl FnOnce(Builder<K>) -> Builder<K>,
     ) -> Informer<K> {
-        self.for_leader(resource, |all| informer(all.metadata_only()))
+        self.for_leader(resource, |all| configure(all.metadata_only()))
     }
 
-    /// An unshared, cluster-wide informer on the leader, configured by `informer`.
-    pub(crate) fn for_leader<K: Kept>(
+    /// An unshared, cluster-wide informer on the leader, customized by `configure`.
+    pub(crate) fn for_leader<K: Cacheable>(
         &self,
         resource: &ApiResource,
-        informer: impl FnOnce(Builder<K>) -> Builder<K>,
+        configure: impl FnOnce(Builder<K>) -> Builder<K>,
     ) -> Informer<K> {
-        self.within_lead(informer(Informer::<K>::dynamic(&self.reader, resource))).start(&self.tasks)
+        self.within_leader_lease(configure(Informer::<K>::dynamic(&self.reader, resource))).start(&self.tasks)
     }
 }
 
@@ -404,7 +407,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_owner_index_finds_what_a_scan_of_the_namespace_finds() {
+    fn owner_index_matches_a_namespace_scan() {
         let mut sets: Vec<ReplicaSet> = Vec::new();
         for (namespace, app) in [("a", "web"), ("a", "db"), ("b", "web")] {
             for (uid, controller) in [("mine", true), ("mine", false), ("other", true)] {
@@ -420,8 +423,8 @@ mod tests {
         let meta = json!({"name": "d", "namespace": "a", "uid": "mine"});
         let deployment: Deployment = serde_json::from_value(json!({"metadata": meta})).unwrap();
         let sort = |sets| {
-            let sorted = owner::sort(&deployment, &Selector::parse("app=web").unwrap(), sets);
-            [sorted.mine, sorted.adopt, sorted.release]
+            let sorted = owner::classify(&deployment, &Selector::parse("app=web").unwrap(), sets);
+            [sorted.owned, sorted.adopt, sorted.release]
         };
         let indexed = sort(candidate_sets(&sets, &deployment));
         assert_eq!(indexed, sort(sets.in_namespace("a")));

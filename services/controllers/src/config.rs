@@ -19,8 +19,8 @@ pub struct Config {
     /// API server connection flags.
     #[command(flatten)]
     pub client: ClientArgs,
-    /// Controllers to run: `*` enables the default ones (all but `bootstrap-signer` and `token-cleaner`), `name` enables
-    /// one, and `-name` disables one.
+    /// Controllers to run: `*` enables the default ones (all but `bootstrap-signer` and `token-cleaner`), `name`
+    /// enables one, and `-name` disables one.
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "*", allow_hyphen_values = true)]
     pub controllers: Vec<String>,
     /// Address, certificate and authentication of the health and metrics endpoints.
@@ -76,8 +76,8 @@ pub struct Config {
     /// Maximum validity of signed certificates.
     #[arg(long, value_name = "DURATION", default_value = "8760h", value_parser = parse_duration)]
     pub cluster_signing_duration: Duration,
-    /// Private key (P-256 or RSA) that signs the tokens of service account token Secrets. Without it, or with an empty name,
-    /// such Secrets are not filled in.
+    /// Private key (P-256 or RSA) that signs the tokens of service account token Secrets. If unset or empty, such
+    /// Secrets are not populated.
     #[arg(long, value_name = "FILE", value_parser = path_or_empty)]
     pub service_account_private_key_file: Option<PathBuf>,
     /// CIDR range for Services. Accepted for compatibility and ignored.
@@ -122,7 +122,8 @@ pub struct Config {
     /// Number of shards that namespaces are divided into. The first worker of a cluster sets it for all.
     #[arg(long, value_name = "N", default_value_t = 128, value_parser = clap::value_parser!(u32).range(1..=4096))]
     pub shards: u32,
-    /// Number of objects from which a shard that far exceeds one worker's share is split among all workers; 0 disables splits.
+    /// Minimum number of objects at which a shard that far exceeds one worker's share is split among all workers; 0
+    /// disables splits.
     #[arg(long, value_name = "N", default_value_t = 200)]
     pub shard_split_threshold: u64,
     /// How long a worker may go without renewing before it loses its shard lease.
@@ -161,8 +162,8 @@ impl Config {
     pub(crate) fn signing_files(&self) -> Option<(&Path, &Path)> {
         let (certificate, key) =
             (self.cluster_signing_cert_file.as_deref()?, self.cluster_signing_key_file.as_deref()?);
-        let is_named = |file: &Path| !file.as_os_str().is_empty();
-        (is_named(certificate) && is_named(key)).then_some((certificate, key))
+        let is_set = |file: &Path| !file.as_os_str().is_empty();
+        (is_set(certificate) && is_set(key)).then_some((certificate, key))
     }
 
     /// The key that signs the tokens in Secrets, if there is one.
@@ -171,18 +172,18 @@ impl Config {
     }
 
     /// The controller selection in a canonical form, for comparing workers.
-    pub(crate) fn list(&self) -> String {
+    pub(crate) fn controller_list(&self) -> String {
         let disabled = [
             (self.root_ca_file.is_none(), "-root-ca-certificate-publisher"),
             (self.signing_files().is_none(), "-certificatesigningrequest-signing"),
             (!self.allocate_node_cidrs, "-nodeipam"),
             (self.token_key_file().is_none(), "-serviceaccount-token"),
         ];
-        let disabled = disabled.iter().filter(|(is, _)| *is).map(|(_, name)| *name);
-        let mut all: Vec<&str> = self.controllers.iter().map(String::as_str).chain(disabled).collect();
-        all.sort_unstable();
-        all.dedup();
-        all.join(",")
+        let disabled = disabled.iter().filter(|(is_disabled, _)| *is_disabled).map(|(_, name)| *name);
+        let mut entries: Vec<&str> = self.controllers.iter().map(String::as_str).chain(disabled).collect();
+        entries.sort_unstable();
+        entries.dedup();
+        entries.join(",")
     }
 
     /// Whether the named controller is enabled.
@@ -244,29 +245,29 @@ mod tests {
     #[test]
     fn kubeadm_flags_are_accepted() {
         let config = parse(&KUBEADM);
-        assert!(config.serving.delegation.is_asked_for());
+        assert!(config.serving.delegation.is_configured());
         assert!(config.serving.delegation.requestheader_client_ca_file.is_some());
         assert_eq!(config.serving.delegation.authorization_always_allow_paths, ["/healthz", "/readyz", "/livez"]);
         assert!(config.signing_files().is_some() && config.use_service_account_credentials);
         for name in ["bootstrap-signer", "token-cleaner", "deployment"] {
             assert!(config.enabled(name), "{name}");
         }
-        assert!(!parse(&[]).enabled("bootstrap-signer") && !parse(&[]).serving.delegation.is_asked_for());
+        assert!(!parse(&[]).enabled("bootstrap-signer") && !parse(&[]).serving.delegation.is_configured());
     }
 
     #[test]
     fn empty_signing_paths_disable_signing() {
         let config = parse(&["--cluster-signing-cert-file=", "--cluster-signing-key-file="]);
         assert_eq!(config.signing_files(), None);
-        assert_eq!(config.list(), parse(&[]).list());
+        assert_eq!(config.controller_list(), parse(&[]).controller_list());
     }
 
     #[test]
     fn controllers_are_chosen_by_name() {
         assert!(parse(&[]).enabled("deployment"));
         assert!(!parse(&["--controllers=*,-deployment"]).enabled("deployment"));
-        let one = parse(&["--controllers=garbage-collector-controller"]);
-        assert!(one.enabled("garbage-collector") && !one.enabled("deployment"));
+        let gc_only = parse(&["--controllers=garbage-collector-controller"]);
+        assert!(gc_only.enabled("garbage-collector") && !gc_only.enabled("deployment"));
         for name in ["pvc-protection", "persistentvolumeclaim-protection-controller"] {
             let claims = "persistentvolumeclaim-protection";
             assert!(parse(&[&format!("--controllers={name}")]).enabled(claims));
@@ -276,10 +277,13 @@ mod tests {
 
     #[test]
     fn equivalent_controller_lists_are_equal() {
-        let list = |flags: &[&str]| parse(flags).list();
-        assert_eq!(list(&["--controllers=*,-ttl,-podgc"]), list(&["--controllers=-podgc,*,-ttl"]));
-        assert_ne!(list(&[]), list(&["--controllers=deployment"]));
-        assert_ne!(list(&[]), list(&["--root-ca-file=ca.crt"]));
+        let controller_list = |flags: &[&str]| parse(flags).controller_list();
+        assert_eq!(
+            controller_list(&["--controllers=*,-ttl,-podgc"]),
+            controller_list(&["--controllers=-podgc,*,-ttl"])
+        );
+        assert_ne!(controller_list(&[]), controller_list(&["--controllers=deployment"]));
+        assert_ne!(controller_list(&[]), controller_list(&["--root-ca-file=ca.crt"]));
     }
 
     #[test]

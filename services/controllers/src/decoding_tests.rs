@@ -1,7 +1,8 @@
-//! Components must be able to read every object that the API server accepts: an informer skips one that it cannot decode.
+//! Components must be able to read every object that the API server accepts: an informer skips one that it cannot
+//! decode.
 //!
-//! Objects are generated from each kind's schema, with nulls and extreme values, and normalized as the API server does. Validation
-//! is left out, so this covers more than what can be stored.
+//! Objects are generated from each kind's schema, with nulls and extreme values, and normalized as the API server does.
+//! Validation is left out, so this covers more than what can be stored.
 
 use k8s_openapi::api::{
     admissionregistration, apps, autoscaling, batch, certificates, coordination, core, discovery, events, policy, rbac,
@@ -11,7 +12,7 @@ use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
-use trireme_client::Known;
+use trireme_client::TypedResource;
 use trireme_kinds::Registry;
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::schema::{Schema, Shape, TypeId};
@@ -50,12 +51,12 @@ fn generate(schema: &Schema, ty: TypeId, depth: usize, rng: &mut StdRng) -> Valu
     candidates.as_array().unwrap().choose(rng).unwrap().clone()
 }
 
-fn check<K: Known>() -> Result<(), String> {
+fn check<K: TypedResource>() -> Result<(), String> {
     let resource = K::resource();
     let kind = Registry::builtin().by_resource(&resource.group, &resource.version, &resource.plural).unwrap();
     for seed in 0..OBJECTS_PER_KIND {
-        let sent = generate(&kind.schema, kind.ty, 0, &mut StdRng::seed_from_u64(seed));
-        let (mut stored, _) = kind.decode(sent, Strictness::Ignore).unwrap();
+        let input = generate(&kind.schema, kind.ty, 0, &mut StdRng::seed_from_u64(seed));
+        let (mut stored, _) = kind.decode(input, Strictness::Ignore).unwrap();
         kind.default(&mut stored);
         let body = stored.to_string();
         if let Err(error) = trireme_client::decode::<K>(&resource.kind, body.as_bytes()) {

@@ -7,23 +7,24 @@ use serde::Serialize;
 use tokio::time::Instant;
 use trireme_client::leases::{Overview, Settings, SplitOverview};
 use trireme_client::{Client, ShardLease, Tasks};
-use trireme_service::pages::{self, Page};
+use trireme_service::endpoints::{self, EndpointResponse};
 
 use crate::Config;
 
 /// How often each shard's objects are counted, for balancing.
 const COUNT_INTERVAL: Duration = Duration::from_secs(2);
-/// How often the total is checked in between, which is cheap. A burst is counted at once, so that its shard is split early.
+/// How often the total is checked in between, which is cheap. A burst is counted at once, so that its shard is split
+/// early.
 const BURST_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The growth since the last count that is a burst, if it is also a quarter of the total.
 const MIN_BURST: usize = 100;
-/// Part of the controller set, so that these workers never share with older ones, which do not know split shards.
+/// Added to the controller set, so that these workers never share shards with older ones that do not support splits.
 const PROTOCOL: &str = "splits";
 /// While counts change quickly, the last stable ones are reported for up to this long. The worker that counted later
 /// would seem to have more, and a moved shard would wait behind its new worker's backlog. A steady rate becomes stable
 /// much sooner, so this limit applies only to constant churn.
 const MAX_REPORT_DELAY: Duration = Duration::from_secs(600);
-/// Counts are stable when they change by at most one part in this many.
+/// Counts are stable when they change by at most `total / STABLE_DIVISOR`.
 const STABLE_DIVISOR: u64 = 100;
 
 /// A worker's two leases.
@@ -47,7 +48,7 @@ impl Leases {
     /// Starts acquiring both.
     pub(crate) fn start(client: &Client, config: &Config, tasks: &Tasks) -> anyhow::Result<Self> {
         let (name, host) = (&config.leader_elect_resource_name, trireme_service::hostname()?);
-        let controllers = format!("{};{PROTOCOL}", config.list());
+        let controllers = format!("{};{PROTOCOL}", config.controller_list());
         let start = |settings: Settings| {
             let settings =
                 if config.leader_elect_single { settings.exclusive() } else { settings.controller_set(&controllers) };
@@ -59,17 +60,17 @@ impl Leases {
     }
 
     /// Serves the assignment at `/debug/shards`.
-    pub(crate) fn serve_debug_endpoint(&self, pages: &pages::Own) {
+    pub(crate) fn serve_debug_endpoint(&self, endpoints: &endpoints::DebugEndpoints) {
         let leases = self.clone();
-        pages.add("shards", move || {
+        endpoints.add("shards", move || {
             let group = |lease: &ShardLease| Group { overview: lease.overview(), splits: lease.splits() };
-            Page::json(&[&leases.shards, &leases.leader].map(group))
+            EndpointResponse::json(&[&leases.shards, &leases.leader].map(group))
         });
     }
 
     /// Reports this worker's object counts, until dropped. `total` is the sum of what `count` returns.
     pub(crate) async fn report_weights(self, total: impl Fn() -> usize, count: impl Fn() -> BTreeMap<u32, u64>) {
-        let mut filter = WeightFilter { before: 0, last_report: Instant::now() };
+        let mut filter = WeightFilter { last_total: 0, last_report: Instant::now() };
         let (mut last_total, mut next_report) = (0, Instant::now() + COUNT_INTERVAL);
         loop {
             tokio::time::sleep(BURST_CHECK_INTERVAL).await;
@@ -78,13 +79,13 @@ impl Leases {
             if now < next_report && !is_burst {
                 continue;
             }
-            let counted = count();
+            let counts = count();
             last_total = total;
-            self.shards.set_sizes(counted.clone());
+            self.shards.set_sizes(counts.clone());
             if now >= next_report {
                 next_report = now + COUNT_INTERVAL;
-                if filter.should_report(counted.values().sum(), now) {
-                    self.shards.report_key_counts(counted);
+                if filter.should_report(counts.values().sum(), now) {
+                    self.shards.report_key_counts(counts);
                 }
             }
         }
@@ -93,14 +94,14 @@ impl Leases {
 
 /// Decides which counts are reported.
 struct WeightFilter {
-    before: u64,
+    last_total: u64,
     last_report: Instant,
 }
 
 impl WeightFilter {
     /// Whether to report this count: it is stable, or none has been for too long.
     fn should_report(&mut self, total: u64, now: Instant) -> bool {
-        let is_stable = total.abs_diff(std::mem::replace(&mut self.before, total)) <= total / STABLE_DIVISOR;
+        let is_stable = total.abs_diff(std::mem::replace(&mut self.last_total, total)) <= total / STABLE_DIVISOR;
         let should_report = is_stable || now.duration_since(self.last_report) > MAX_REPORT_DELAY;
         if should_report {
             self.last_report = now;
@@ -116,7 +117,7 @@ mod tests {
     #[test]
     fn unstable_counts_are_reported_only_after_the_maximum_delay() {
         let start = Instant::now();
-        let mut filter = WeightFilter { before: 1000, last_report: start };
+        let mut filter = WeightFilter { last_total: 1000, last_report: start };
         let mut should_report = |total, seconds| filter.should_report(total, start + Duration::from_secs(seconds));
         assert!(should_report(1010, 2));
         // A worker that creates a Pod for each of 500 Deployments.

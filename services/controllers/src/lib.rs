@@ -1,14 +1,15 @@
 //! The controller workers, which replace kube-controller-manager.
 //!
-//! Each controller is a pure planner, tested without I/O, and a thin executor. Triggers, mutual exclusion, backoff, fences
-//! and traces come from the runtime in `trireme-client`.
+//! Each controller is a pure planner, tested without I/O, and a thin executor. Triggers, mutual exclusion, backoff,
+//! fences and traces come from the runtime in `trireme-client`.
 //!
 //! Any number of workers share the cluster's namespaces ([`leases`]), and one of them, the leader, also runs the
-//! cluster-wide controllers. The controllers share informers ([`cluster`]), and each has its own queue. In-memory state,
-//! such as the last heartbeat of a node, may be lost: the next worker rebuilds it and errs on the side of waiting.
+//! cluster-wide controllers. The controllers share informers ([`cluster`]), and each has its own queue. In-memory
+//! state, such as the last heartbeat of a node, may be lost: the next worker rebuilds it and errs on the side of
+//! waiting.
 //!
-//! Invariants: a planner does no I/O and takes the time as an argument; every write is idempotent or conditional; the name
-//! of a created object is chosen once; deletes specify the UID.
+//! Invariants: a planner does no I/O and takes the time as an argument; every write is idempotent or conditional; the
+//! name of a created object is chosen once; deletes specify the UID.
 
 mod admission_policies;
 mod attachments;
@@ -60,12 +61,12 @@ use trireme_client::{Client, Config as ClientConfig, Controller, Reconciler, Tas
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
-use certificates::signer::Signing;
+use certificates::signer::SigningConfig;
 use cluster::Cluster;
 pub use config::Config;
 pub use entry::main;
 
-/// The user agent's first word, which is the field manager of what is written.
+/// The first token of the user agent, which becomes the field manager of all writes.
 const COMPONENT: &str = "kube-controller-manager";
 
 /// Runs the controllers until the service shuts down.
@@ -85,7 +86,7 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     let reachable = context.health.flag("apiserver", Scope::Ready);
     let tasks = Tasks::from(context.tasks.clone());
     let guard = delegation::guard(&config.serving, &tasks)?;
-    context.serve_secure_pages(&config.serving, config.secure_port, guard).await?;
+    context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
 
     let leases = config.leader_elect.then(|| leases::Leases::start(&client, &config, &tasks)).transpose()?;
     let workers = config.concurrent_syncs;
@@ -93,8 +94,8 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     let cluster = Cluster::new(client.clone(), accounts, tasks.clone(), Arc::new(config), leases.clone());
     if let Some(leases) = leases {
         leases.serve_debug_endpoint(&context.pages);
-        let (totalled, counted) = (cluster.clone(), cluster.clone());
-        tasks.spawn("weigh", leases.report_weights(move || totalled.total_weight(), move || counted.weights()));
+        let (for_total, for_weights) = (cluster.clone(), cluster.clone());
+        tasks.spawn("weigh", leases.report_weights(move || for_total.total_weight(), move || for_weights.weights()));
     }
     for (name, controller) in start(&cluster, workers)? {
         tasks.spawn(name, controller);
@@ -106,24 +107,24 @@ pub async fn run(config: Config, context: Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-type Make<'a> = &'a dyn Fn(&Cluster) -> (Controller, Arc<dyn Reconciler>);
-type Running = Pin<Box<dyn Future<Output = ()> + Send>>;
+type BuildFn<'a> = &'a dyn Fn(&Cluster) -> (Controller, Arc<dyn Reconciler>);
+type ControllerFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// The enabled controllers, ready to run.
-fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str, Running)>> {
+fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str, ControllerFuture)>> {
     let config = cluster.config.clone();
-    let mut running: Vec<(&'static str, Running)> = Vec::new();
-    let mut add = |name: &'static str, account: &str, workers: usize, make: Make<'_>| {
+    let mut controllers: Vec<(&'static str, ControllerFuture)> = Vec::new();
+    let mut add = |name: &'static str, account: &str, workers: usize, build: BuildFn<'_>| {
         debug_assert_eq!(catalog::resolve(name), Some(name));
         if config.enabled(name) {
-            let (controller, reconciler) = make(&cluster.acting_as(account));
-            running.push((name, Box::pin(controller.run(workers, reconciler))));
+            let (controller, reconciler) = build(&cluster.acting_as(account));
+            controllers.push((name, Box::pin(controller.run(workers, reconciler))));
         }
     };
     add("deployment", "deployment-controller", workers, &deployment::controller);
     add("replicaset", "replicaset-controller", workers, &replicaset::controller::<ReplicaSet>);
-    let replicated = &replicaset::controller::<ReplicationController>;
-    add("replicationcontroller", "replication-controller", workers, replicated);
+    let replication = &replicaset::controller::<ReplicationController>;
+    add("replicationcontroller", "replication-controller", workers, replication);
     add("daemonset", "daemon-set-controller", workers, &daemonset::controller);
     add("statefulset", "statefulset-controller", workers, &statefulset::controller);
     add("job", "job-controller", workers, &job::controller);
@@ -163,11 +164,11 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     add("certificatesigningrequest-cleaner", account, 1, &certificates::cleaner::controller);
     if let Some((certificate, key)) = config.signing_files() {
         let max_duration = config.cluster_signing_duration;
-        let signing = Signing { certificate: certificate.to_owned(), key: key.to_owned(), max_duration };
+        let signing = SigningConfig { certificate: certificate.to_owned(), key: key.to_owned(), max_duration };
         // Fail at startup, and not when the first request is approved.
-        trireme_pki::Authority::load(certificate, key).context("--cluster-signing-cert-file")?;
-        let make = move |cluster: &Cluster| certificates::signer::controller(cluster, signing.clone());
-        add("certificatesigningrequest-signing", account, workers, &make);
+        trireme_pki::Ca::load(certificate, key).context("--cluster-signing-cert-file")?;
+        let build = move |cluster: &Cluster| certificates::signer::controller(cluster, signing.clone());
+        add("certificatesigningrequest-signing", account, workers, &build);
     }
     add("bootstrap-signer", "bootstrap-signer", 1, &bootstrap::signer::controller);
     add("token-cleaner", "token-cleaner", 1, &bootstrap::cleaner::controller);
@@ -181,28 +182,28 @@ fn start(cluster: &Cluster, workers: usize) -> anyhow::Result<Vec<(&'static str,
     let read =
         |path: &Path| std::fs::read_to_string(path).with_context(|| format!("--root-ca-file {}", path.display()));
     let root_ca = config.root_ca_file.as_deref().map(read).transpose()?;
-    if let Some(authority) = root_ca.clone() {
-        let make = move |cluster: &Cluster| root_ca::controller(cluster, authority.clone());
-        add("root-ca-certificate-publisher", "root-ca-cert-publisher", 1, &make);
+    if let Some(ca_bundle) = root_ca.clone() {
+        let build = move |cluster: &Cluster| root_ca::controller(cluster, ca_bundle.clone());
+        add("root-ca-certificate-publisher", "root-ca-cert-publisher", 1, &build);
     }
     if let Some(path) = config.token_key_file().filter(|_| config.enabled(token_secrets::NAME)) {
         let load = || token_secrets::Signer::from_pem(&std::fs::read(path)?);
         let signer = load().with_context(|| format!("--service-account-private-key-file {}", path.display()))?;
         // As in Kubernetes, this controller has no service account and uses the worker's own credentials.
         let (controller, reconciler) = token_secrets::controller(cluster, signer, root_ca);
-        running.push((token_secrets::NAME, Box::pin(controller.run(workers, reconciler))));
+        controllers.push((token_secrets::NAME, Box::pin(controller.run(workers, reconciler))));
     }
     if config.enabled(attachments::NAME) {
-        let work = attachments::run(cluster.acting_as("attachdetach-controller"), workers);
-        running.push((attachments::NAME, Box::pin(work)));
+        let future = attachments::run(cluster.acting_as("attachdetach-controller"), workers);
+        controllers.push((attachments::NAME, Box::pin(future)));
     }
     if config.enabled("resourcequota") {
-        let work = quota::run(cluster.acting_as("resourcequota-controller"), workers);
-        running.push(("resourcequota", Box::pin(work)));
+        let future = quota::run(cluster.acting_as("resourcequota-controller"), workers);
+        controllers.push(("resourcequota", Box::pin(future)));
     }
     if config.enabled("garbage-collector") {
-        let work = garbage::run(cluster.acting_as("generic-garbage-collector"), workers);
-        running.push(("garbage-collector", Box::pin(work)));
+        let future = garbage::run(cluster.acting_as("generic-garbage-collector"), workers);
+        controllers.push(("garbage-collector", Box::pin(future)));
     }
-    Ok(running)
+    Ok(controllers)
 }

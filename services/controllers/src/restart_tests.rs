@@ -27,7 +27,7 @@ fn pods_of(api: &MockApi, name: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replica_sets_get_exactly_their_pods_through_restarts() {
+async fn replica_sets_converge_after_actor_restarts() {
     let api = MockApi::start().await.unwrap();
     let client = Client::new(trireme_client::Config::from_kubeconfig(api.kubeconfig(), None).unwrap()).unwrap();
     let config = Arc::new(Config::parse_from(["trireme-controllers"]));

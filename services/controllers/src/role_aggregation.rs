@@ -19,9 +19,9 @@ struct Aggregation {
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let roles = cluster.cluster_roles();
-    let all = roles.store();
-    let controller = cluster.leading("clusterrole-aggregation").watch(&roles, move |changed| {
-        let affected = all
+    let role_store = roles.store();
+    let controller = cluster.leader_controller("clusterrole-aggregation").watch(&roles, move |changed| {
+        let affected = role_store
             .list()
             .into_iter()
             .filter(|role| selectors(role).any(|s| role.uid() == changed.uid() || s.matches(&changed.metadata.labels)));
@@ -31,7 +31,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 }
 
 fn selectors(role: &ClusterRole) -> impl Iterator<Item = Selector> {
-    role.aggregation_rule.iter().flat_map(|rule| rule.cluster_role_selectors.iter().flatten()).map(selector::of)
+    role.aggregation_rule.iter().flat_map(|rule| rule.cluster_role_selectors.iter().flatten()).map(selector::from_typed)
 }
 
 /// The distinct rules of the selected roles, ordered by selector and then by role name.

@@ -1,4 +1,4 @@
-//! The ServiceAccount `default` of every namespace.
+//! Creates the `default` ServiceAccount in every namespace.
 
 use std::sync::Arc;
 

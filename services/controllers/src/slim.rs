@@ -1,7 +1,7 @@
 //! The Pod that controllers cache: only the fields that some controller reads.
 //!
-//! k8s-openapi stores every optional struct inline, so a full Pod takes over 12 kB even when almost nothing is set. Field names
-//! match the API's. A cached Pod is incomplete: patch it, and never send it in an update.
+//! k8s-openapi stores every optional struct inline, so a full Pod takes over 12 kB even when almost nothing is set.
+//! Field names match the API's. A cached Pod is incomplete: patch it, and never send it in an update.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! Flags. Those that a kubelet has too (`--cluster-dns`, `--cluster-domain`, `--resolv-conf`) mean the same.
+//! Command-line flags. Those shared with the kubelet (`--cluster-dns`, `--cluster-domain`, `--resolv-conf`) have the
+//! same meaning.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -29,12 +30,12 @@ pub struct Args {
     /// Port to listen on.
     #[arg(long, value_name = "PORT", default_value_t = 53)]
     pub(crate) port: u16,
-    /// Address at which Pods reach this instance. Defaults to --bind-address, else to that of the default route's
-    /// interface.
+    /// Address at which Pods reach this instance. Defaults to --bind-address, or else the address of the default
+    /// route's interface.
     #[arg(long, value_name = "IP")]
     pub(crate) advertise_address: Option<IpAddr>,
-    /// Create the Service kube-system/kube-dns if it is missing, and register as an endpoint. A Service with a selector is
-    /// left unchanged.
+    /// Create the Service kube-system/kube-dns if it is missing, and register as an endpoint. A Service with a selector
+    /// is left unchanged.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) register: bool,
     /// Cluster IP of the Service kube-system/kube-dns, which Pods query.
@@ -47,7 +48,7 @@ pub struct Args {
     #[arg(long, value_name = "FILE", default_value = "/etc/resolv.conf")]
     pub(crate) resolv_conf: PathBuf,
     /// Comma-separated upstream resolvers; overrides --resolv-conf.
-    #[arg(long, value_name = "IP[:PORT]", value_delimiter = ',', value_parser = upstream)]
+    #[arg(long, value_name = "IP[:PORT]", value_delimiter = ',', value_parser = parse_upstream)]
     pub(crate) upstream: Vec<SocketAddr>,
     /// TTL of records, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 5, value_parser = clap::value_parser!(u32).range(0..=3600))]
@@ -58,9 +59,11 @@ pub struct Args {
 }
 
 /// Parses an address with an optional port, which defaults to 53.
-fn upstream(text: &str) -> Result<SocketAddr, String> {
-    let alone = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
-    alone.or_else(|_| text.parse()).map_err(|_| "an address such as 192.0.2.1 or 192.0.2.1:5353".to_owned())
+fn parse_upstream(text: &str) -> Result<SocketAddr, String> {
+    let without_port = text.parse::<IpAddr>().map(|ip| SocketAddr::new(ip, 53));
+    without_port
+        .or_else(|_| text.parse())
+        .map_err(|_| "expected an address such as 192.0.2.1 or 192.0.2.1:5353".to_owned())
 }
 
 impl Args {
@@ -114,8 +117,8 @@ mod tests {
     #[test]
     fn upstream_resolvers_default_to_port_53() {
         let parsed = args(&["--upstream=192.0.2.1,192.0.2.2:5353,2001:db8::1,[2001:db8::1]:5353"]).unwrap();
-        let texts: Vec<String> = parsed.upstream.iter().map(ToString::to_string).collect();
-        assert_eq!(texts, ["192.0.2.1:53", "192.0.2.2:5353", "[2001:db8::1]:53", "[2001:db8::1]:5353"]);
+        let addresses: Vec<String> = parsed.upstream.iter().map(ToString::to_string).collect();
+        assert_eq!(addresses, ["192.0.2.1:53", "192.0.2.2:5353", "[2001:db8::1]:53", "[2001:db8::1]:5353"]);
         assert!(args(&["--upstream=dns.example"]).is_err());
     }
 

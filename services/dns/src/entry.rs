@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, complain};
+use trireme_service::{Harness, report_startup_error};
 
 use crate::Args;
 
@@ -10,11 +10,11 @@ use crate::Args;
 pub fn main() -> ExitCode {
     let args: Args = match trireme_service::parse() {
         Ok(args) => args,
-        Err(error) => return complain("dns", &error.into()),
+        Err(error) => return report_startup_error("dns", &error.into()),
     };
     let host = match args.zone().and_then(|_| args.host()) {
         Ok(host) => host,
-        Err(error) => return complain("dns", &error.into()),
+        Err(error) => return report_startup_error("dns", &error.into()),
     };
     let harness = Harness::new("dns", args.common().clone()).instance(host);
     harness.run(|context| crate::run(args, context))

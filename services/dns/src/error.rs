@@ -16,7 +16,7 @@ pub enum Error {
         reason: String,
     },
     /// The address cannot be bound.
-    #[error("cannot listen at {address}: {source} (the port is --port, the address --bind-address)")]
+    #[error("cannot listen on {address}: {source} (see --bind-address and --port)")]
     Listen {
         /// The address.
         address: SocketAddr,

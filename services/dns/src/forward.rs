@@ -1,7 +1,7 @@
 //! Forwards external names to upstream resolvers.
 //!
-//! They come from a flag, or from a resolv.conf that is reloaded when it changes. `hickory-resolver` queries them over UDP,
-//! retries truncated responses over TCP, fails over, and caches by TTL.
+//! They come from a flag, or from a resolv.conf that is reloaded when it changes. `hickory-resolver` queries them over
+//! UDP, retries truncated responses over TCP, fails over, and caches by TTL.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -62,39 +62,40 @@ impl Response {
 pub struct Forwarder {
     upstreams: Upstreams,
     /// This server's own addresses; forwarding to them would loop.
-    own: Vec<SocketAddr>,
+    own_addresses: Vec<SocketAddr>,
     /// `None` if there are no upstreams.
     resolver: ArcSwapOption<TokioResolver>,
     permits: Semaphore,
 }
 
 impl Forwarder {
-    /// Forwards to these upstreams, except those in `own`. For a file, [`Self::follow`] reads them.
+    /// Forwards to these upstreams, except those in `own_addresses`. For a file, [`Self::watch_resolv_conf`] reads
+    /// them.
     #[must_use]
-    pub fn new(upstreams: Upstreams, own: Vec<SocketAddr>) -> Self {
+    pub fn new(upstreams: Upstreams, own_addresses: Vec<SocketAddr>) -> Self {
         let forwarder =
-            Self { upstreams, own, resolver: ArcSwapOption::empty(), permits: Semaphore::new(MAX_IN_FLIGHT) };
+            Self { upstreams, own_addresses, resolver: ArcSwapOption::empty(), permits: Semaphore::new(MAX_IN_FLIGHT) };
         if let Upstreams::Named(addresses) = &forwarder.upstreams {
-            forwarder.set_upstreams(addresses.iter().map(at_port).collect());
+            forwarder.set_upstreams(addresses.iter().map(name_server).collect());
         }
         forwarder
     }
 
     /// Reloads the resolv.conf when it changes, if one is configured.
-    pub async fn follow(&self) {
+    pub async fn watch_resolv_conf(&self) {
         let Upstreams::File(path) = &self.upstreams else { return };
-        let mut known = None;
+        let mut last_contents = None;
         loop {
             match tokio::fs::read(path).await {
-                Ok(text) if known.as_ref() != Some(&text) => {
+                Ok(text) if last_contents.as_ref() != Some(&text) => {
                     // The parser rejects a file without name servers.
-                    let listed = parse_resolv_conf(&text).map(|(config, _)| config.name_servers().to_vec());
-                    self.set_upstreams(listed.unwrap_or_default());
-                    known = Some(text);
+                    let servers = parse_resolv_conf(&text).map(|(config, _)| config.name_servers().to_vec());
+                    self.set_upstreams(servers.unwrap_or_default());
+                    last_contents = Some(text);
                 }
                 Ok(_) => {}
                 // Keep the previous servers.
-                Err(error) => tracing::debug!(path = %path.display(), %error, "cannot be read"),
+                Err(error) => tracing::debug!(path = %path.display(), %error, "failed to read resolv.conf"),
             }
             tokio::time::sleep(RELOAD_INTERVAL).await;
         }
@@ -102,11 +103,14 @@ impl Forwarder {
 
     fn set_upstreams(&self, mut servers: Vec<NameServerConfig>) {
         servers.retain(|server| {
-            !server.connections.iter().any(|connection| self.own.contains(&SocketAddr::new(server.ip, connection.port)))
+            !server
+                .connections
+                .iter()
+                .any(|connection| self.own_addresses.contains(&SocketAddr::new(server.ip, connection.port)))
         });
         let resolver = match servers.is_empty() {
-            true => Err("there is no other resolver".to_owned()),
-            false => build(&servers).map_err(|error| error.to_string()),
+            true => Err("no resolver other than this server is configured".to_owned()),
+            false => build_resolver(&servers).map_err(|error| error.to_string()),
         };
         match &resolver {
             Ok(_) => tracing::info!(count = servers.len(), "using upstream resolvers"),
@@ -116,9 +120,9 @@ impl Forwarder {
     }
 
     /// Forwards a query.
-    pub async fn ask(&self, name: &Name, kind: RecordType) -> Response {
+    pub async fn lookup(&self, name: &Name, kind: RecordType) -> Response {
         let Some(resolver) = self.resolver.load_full() else { return Response::failed(ResponseCode::ServFail) };
-        let Ok(_room) = self.permits.try_acquire() else {
+        let Ok(_permit) = self.permits.try_acquire() else {
             metrics::counter!("coredns_forward_max_concurrent_rejects_total").increment(1);
             return Response::failed(ResponseCode::Refused);
         };
@@ -130,10 +134,10 @@ impl Forwarder {
                 records: found.answers().to_vec(),
                 authority: Vec::new(),
             },
-            Err(NetError::Dns(DnsError::NoRecordsFound(none))) => Response {
-                code: none.response_code,
+            Err(NetError::Dns(DnsError::NoRecordsFound(no_records))) => Response {
+                code: no_records.response_code,
                 records: Vec::new(),
-                authority: none.soa.map(|soa| soa.into_record_of_rdata()).into_iter().collect(),
+                authority: no_records.soa.map(|soa| soa.into_record_of_rdata()).into_iter().collect(),
             },
             Err(NetError::Dns(DnsError::ResponseCode(code))) => Response::failed(code),
             Err(error) => {
@@ -144,13 +148,13 @@ impl Forwarder {
     }
 }
 
-fn at_port(address: &SocketAddr) -> NameServerConfig {
+fn name_server(address: &SocketAddr) -> NameServerConfig {
     let mut server = NameServerConfig::udp_and_tcp(address.ip());
     server.connections.iter_mut().for_each(|connection| connection.port = address.port());
     server
 }
 
-fn build(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
+fn build_resolver(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
     let config = ResolverConfig::from_name_servers(servers.to_vec());
     let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
     let options = builder.options_mut();
@@ -160,4 +164,20 @@ fn build(servers: &[NameServerConfig]) -> Result<TokioResolver, NetError> {
     // The client has read its own hosts file, and must not get this host's entries.
     options.use_hosts_file = ResolveHosts::Never;
     builder.build()
+}
+
+// === Deprecated aliases ===
+
+impl Forwarder {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `watch_resolv_conf`")]
+    pub async fn follow(&self) {
+        self.watch_resolv_conf().await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `lookup`")]
+    pub async fn ask(&self, name: &Name, kind: RecordType) -> Response {
+        self.lookup(name, kind).await
+    }
 }

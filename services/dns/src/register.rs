@@ -1,7 +1,7 @@
 //! Registers this instance in an `EndpointSlice` of the Service kube-system/kube-dns.
 //!
-//! Each instance maintains its own slice and deletes it at shutdown. The others delete the slice of an instance whose Lease
-//! ([`trireme_client::synced`]) has expired.
+//! Each instance maintains its own slice and deletes it at shutdown. The others delete the slice of an instance whose
+//! Lease ([`trireme_client::synced`]) has expired.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ use trireme_client::{Api, Client, DeleteParams, ListParams, Object, PostParams, 
 use trireme_service::health::Flag;
 
 use crate::Error;
-use crate::view::{SERVICE_NAME, World};
+use crate::view::{ClusterState, SERVICE_NAME};
 
 /// The Service's namespace.
 const NAMESPACE: &str = "kube-system";
@@ -27,9 +27,9 @@ pub const ROLE: &str = "dns";
 /// The label that marks a slice as managed by this server.
 const MANAGED_BY: (&str, &str) = ("endpointslice.kubernetes.io/managed-by", "dns.trireme.dev");
 /// The resync period.
-const PERIOD: Duration = Duration::from_secs(10);
+const RESYNC_PERIOD: Duration = Duration::from_secs(10);
 /// The retry delay until the first success. A starting cluster has no roles at first.
-const INITIAL_RETRY: Duration = Duration::from_millis(500);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// An instance's serving address.
 #[derive(Clone, Debug)]
@@ -51,7 +51,7 @@ pub type Place = Instance;
 /// Maintains the Service and this instance's slice.
 pub struct Registrar {
     instance: Instance,
-    world: World,
+    cluster: ClusterState,
     services: Api<Service>,
     slices: Api<EndpointSlice>,
     leases: Api<Lease>,
@@ -61,10 +61,10 @@ pub struct Registrar {
 impl Registrar {
     /// Creates a registrar, without writing anything.
     #[must_use]
-    pub fn new(client: &Client, instance: Instance, world: World) -> Self {
+    pub fn new(client: &Client, instance: Instance, cluster: ClusterState) -> Self {
         Self {
             instance,
-            world,
+            cluster,
             services: client.namespaced(NAMESPACE),
             slices: client.namespaced(NAMESPACE),
             leases: client.namespaced(NAMESPACE),
@@ -73,10 +73,10 @@ impl Registrar {
     }
 
     /// Reconciles forever. `registered` passes after the first success.
-    pub async fn keep(&mut self, registered: &Flag) {
+    pub async fn run(&mut self, registered: &Flag) {
         let mut last_error = String::new();
         loop {
-            match self.round().await {
+            match self.reconcile().await {
                 Ok(()) => {
                     registered.pass();
                     last_error.clear();
@@ -94,7 +94,7 @@ impl Registrar {
                     last_error = error;
                 }
             }
-            tokio::time::sleep(if registered.get() { PERIOD } else { INITIAL_RETRY }).await;
+            tokio::time::sleep(if registered.get() { RESYNC_PERIOD } else { INITIAL_RETRY_DELAY }).await;
         }
     }
 
@@ -102,53 +102,55 @@ impl Registrar {
     ///
     /// # Errors
     /// The API server rejected a request or is unavailable, or the Service's address is not the one that Pods query.
-    pub async fn round(&mut self) -> Result<(), Error> {
+    pub async fn reconcile(&mut self) -> Result<(), Error> {
         context::untraced(async {
-            let service = self.world.service(NAMESPACE, NAME);
+            let service = self.cluster.service(NAMESPACE, NAME);
             service.as_ref().map_or(Ok(()), |service| check_cluster_ip(service, self.instance.cluster_ip))?;
             match service {
                 // Its selector determines its endpoints, which either include this instance or deliberately do not.
                 Some(service) if has_selector(&service) => return Ok(()),
                 Some(_) => {}
-                None => unless_exists(self.services.create(&PostParams::default(), &wanted(&self.instance)).await)?,
+                None => ignore_already_exists(
+                    self.services.create(&PostParams::default(), &desired_service(&self.instance)).await,
+                )?,
             }
-            self.keep_slice().await?;
+            self.ensure_slice().await?;
             self.remove_stale_slices().await
         })
         .await
     }
 
-    async fn keep_slice(&self) -> Result<(), Error> {
-        let mut wanted = slice(&self.instance);
+    async fn ensure_slice(&self) -> Result<(), Error> {
+        let mut desired = desired_slice(&self.instance);
         let name = slice_name(&self.instance.host);
-        match self.world.slice(NAMESPACE, &name) {
-            None => unless_exists(self.slices.create(&PostParams::default(), &wanted).await),
-            Some(existing) if is_same(&existing, &wanted) => Ok(()),
+        match self.cluster.slice(NAMESPACE, &name) {
+            None => ignore_already_exists(self.slices.create(&PostParams::default(), &desired).await),
+            Some(existing) if is_up_to_date(&existing, &desired) => Ok(()),
             Some(existing) => {
-                wanted.metadata.resource_version.clone_from(&existing.metadata.resource_version);
-                Ok(self.slices.update(&PostParams::default(), &wanted).await.map(drop)?)
+                desired.metadata.resource_version.clone_from(&existing.metadata.resource_version);
+                Ok(self.slices.update(&PostParams::default(), &desired).await.map(drop)?)
             }
         }
     }
 
-    /// Removes the slices of instances that are gone.
+    /// Removes the slices of instances whose Lease has expired.
     async fn remove_stale_slices(&mut self) -> Result<(), Error> {
-        let selection = ListParams::default().labels(format!("{}={ROLE}", synced::ROLE));
-        let leases = self.leases.list(&selection).await?.items;
-        for (host, lease) in self.tracker.read(&leases, Instant::now()) {
+        let list_params = ListParams::default().labels(format!("{}={ROLE}", synced::ROLE));
+        let leases = self.leases.list(&list_params).await?.items;
+        for (host, lease) in self.tracker.observe(&leases, Instant::now()) {
             if host == self.instance.host {
                 continue;
             }
             tracing::info!(host, "removed the endpoint of an instance whose lease expired");
-            unless_gone(self.slices.delete(&slice_name(&host), &DeleteParams::default()).await)?;
+            ignore_not_found(self.slices.delete(&slice_name(&host), &DeleteParams::default()).await)?;
             // Delete the Lease last, so that the slice is found again after an interruption, and only if it has not
             // been renewed since.
-            let as_read = Preconditions {
+            let preconditions = Preconditions {
                 uid: lease.metadata.uid.clone(),
                 resource_version: lease.metadata.resource_version.clone(),
             };
-            let as_read = DeleteParams { preconditions: Some(as_read), ..DeleteParams::default() };
-            unless_gone(self.leases.delete(&lease.key().name, &as_read).await)?;
+            let params = DeleteParams { preconditions: Some(preconditions), ..DeleteParams::default() };
+            ignore_not_found(self.leases.delete(&lease.key().name, &params).await)?;
         }
         Ok(())
     }
@@ -157,24 +159,24 @@ impl Registrar {
     ///
     /// # Errors
     /// The API server rejected the request or is unavailable.
-    pub async fn leave(&self) -> Result<(), Error> {
+    pub async fn deregister(&self) -> Result<(), Error> {
         context::untraced(async {
-            unless_gone(self.slices.delete(&slice_name(&self.instance.host), &DeleteParams::default()).await)?;
+            ignore_not_found(self.slices.delete(&slice_name(&self.instance.host), &DeleteParams::default()).await)?;
             let lease = format!("trireme-{ROLE}-{}", self.instance.host);
-            unless_gone(self.leases.delete(&lease, &DeleteParams::default()).await)
+            ignore_not_found(self.leases.delete(&lease, &DeleteParams::default()).await)
         })
         .await
     }
 }
 
-fn unless_exists<T>(result: Result<T, trireme_client::Error>) -> Result<(), Error> {
+fn ignore_already_exists<T>(result: Result<T, trireme_client::Error>) -> Result<(), Error> {
     match result {
         Err(error) if !error.is_already_exists() => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-fn unless_gone<T>(result: Result<T, trireme_client::Error>) -> Result<(), Error> {
+fn ignore_not_found<T>(result: Result<T, trireme_client::Error>) -> Result<(), Error> {
     match result {
         Err(error) if !error.is_not_found() => Err(error.into()),
         _ => Ok(()),
@@ -189,12 +191,12 @@ fn slice_name(host: &str) -> String {
     format!("{NAME}-{host}")
 }
 
-fn labels(all: &[(&str, &str)]) -> Option<BTreeMap<String, String>> {
-    Some(all.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
+fn labels(pairs: &[(&str, &str)]) -> Option<BTreeMap<String, String>> {
+    Some(pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect())
 }
 
 /// Checks that the Service has the address that Pods query.
-fn check_cluster_ip(service: &Service, wanted: IpAddr) -> Result<(), Error> {
+fn check_cluster_ip(service: &Service, expected: IpAddr) -> Result<(), Error> {
     let spec = service.spec.as_ref();
     let mut existing: Vec<&str> = spec
         .into_iter()
@@ -202,14 +204,14 @@ fn check_cluster_ip(service: &Service, wanted: IpAddr) -> Result<(), Error> {
         .map(String::as_str)
         .collect();
     existing.dedup();
-    if existing.iter().any(|address| address.parse::<IpAddr>() == Ok(wanted)) {
+    if existing.iter().any(|address| address.parse::<IpAddr>() == Ok(expected)) {
         return Ok(());
     }
-    Err(Error::Elsewhere { there: existing.join(", "), wanted })
+    Err(Error::Elsewhere { there: existing.join(", "), wanted: expected })
 }
 
 /// The desired DNS Service.
-fn wanted(instance: &Instance) -> Service {
+fn desired_service(instance: &Instance) -> Service {
     let port = |name: &str, protocol: &str| ServicePort {
         name: Some(name.to_owned()),
         protocol: Some(protocol.to_owned()),
@@ -237,7 +239,7 @@ fn wanted(instance: &Instance) -> Service {
 }
 
 /// The slice of an instance.
-fn slice(instance: &Instance) -> EndpointSlice {
+fn desired_slice(instance: &Instance) -> EndpointSlice {
     let port = |name: &str, protocol: &str| EndpointPort {
         name: Some(name.to_owned()),
         protocol: Some(protocol.to_owned()),
@@ -262,19 +264,19 @@ fn slice(instance: &Instance) -> EndpointSlice {
     }
 }
 
-fn is_same(existing: &EndpointSlice, wanted: &EndpointSlice) -> bool {
-    existing.metadata.labels == wanted.metadata.labels
-        && existing.address_type == wanted.address_type
-        && existing.endpoints == wanted.endpoints
-        && existing.ports == wanted.ports
+fn is_up_to_date(existing: &EndpointSlice, desired: &EndpointSlice) -> bool {
+    existing.metadata.labels == desired.metadata.labels
+        && existing.address_type == desired.address_type
+        && existing.endpoints == desired.endpoints
+        && existing.ports == desired.ports
 }
 
 /// Tracks which instances have stopped renewing their Leases, by this host's clock.
 #[derive(Debug, Default)]
-struct LeaseTracker(HashMap<String, Seen>);
+struct LeaseTracker(HashMap<String, Observation>);
 
 #[derive(Debug)]
-struct Seen {
+struct Observation {
     revision: i64,
     since: Instant,
     last: Instant,
@@ -283,20 +285,43 @@ struct Seen {
 impl LeaseTracker {
     /// Records the Leases that were read, and returns the holders that have not renewed for a Lease's duration, with
     /// their Leases. Only time between consecutive successful reads counts, since renewals also fail during an outage.
-    fn read<'a>(&mut self, leases: &'a [Lease], now: Instant) -> Vec<(String, &'a Lease)> {
+    fn observe<'a>(&mut self, leases: &'a [Lease], now: Instant) -> Vec<(String, &'a Lease)> {
         let mut expired = Vec::new();
         let mut seen = HashMap::new();
         for lease in leases {
             let Some(host) = lease.spec.as_ref().and_then(|spec| spec.holder_identity.clone()) else { continue };
-            let steady = |seen: &Seen| seen.revision == lease.revision() && now - seen.last <= 2 * PERIOD;
-            let since = self.0.get(&host).filter(|seen| steady(seen)).map_or(now, |seen| seen.since);
+            let is_unchanged =
+                |seen: &Observation| seen.revision == lease.revision() && now - seen.last <= 2 * RESYNC_PERIOD;
+            let since = self.0.get(&host).filter(|seen| is_unchanged(seen)).map_or(now, |seen| seen.since);
             if now - since >= synced::DURATION {
                 expired.push((host.clone(), lease));
             }
-            seen.insert(host, Seen { revision: lease.revision(), since, last: now });
+            seen.insert(host, Observation { revision: lease.revision(), since, last: now });
         }
         self.0 = seen;
         expired
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Registrar {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `run`")]
+    pub async fn keep(&mut self, registered: &Flag) {
+        self.run(registered).await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `reconcile`")]
+    pub async fn round(&mut self) -> Result<(), Error> {
+        self.reconcile().await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `deregister`")]
+    pub async fn leave(&self) -> Result<(), Error> {
+        self.deregister().await
     }
 }
 
@@ -320,7 +345,7 @@ mod tests {
             port: 53,
             cluster_ip: address.parse().unwrap(),
         };
-        let mut existing = wanted(&instance("10.96.0.10"));
+        let mut existing = desired_service(&instance("10.96.0.10"));
         check_cluster_ip(&existing, instance("10.96.0.10").cluster_ip).unwrap();
         let message = check_cluster_ip(&existing, instance("10.96.0.53").cluster_ip).unwrap_err().to_string();
         assert!(message.contains("10.96.0.10") && message.contains("10.96.0.53"), "{message}");
@@ -335,10 +360,10 @@ mod tests {
         let mut expired_after = None;
         for step in 0_u32..6 {
             let leases = [lease("a", i64::from(step)), lease("b", 1)];
-            let expired = tracker.read(&leases, start + step * PERIOD);
+            let expired = tracker.observe(&leases, start + step * RESYNC_PERIOD);
             if let Some((host, _)) = expired.first() {
                 assert_eq!((host.as_str(), expired.len()), ("b", 1));
-                expired_after.get_or_insert(step * PERIOD);
+                expired_after.get_or_insert(step * RESYNC_PERIOD);
             }
         }
         assert_eq!(expired_after, Some(synced::DURATION));
@@ -349,9 +374,9 @@ mod tests {
     fn time_without_reads_does_not_count() {
         let mut tracker = LeaseTracker::default();
         let start = Instant::now();
-        assert!(tracker.read(&[lease("b", 1)], start).is_empty());
-        let back = start + 60 * PERIOD;
-        assert!(tracker.read(&[lease("b", 1)], back).is_empty());
-        assert!(tracker.read(&[lease("b", 1)], back + PERIOD).is_empty());
+        assert!(tracker.observe(&[lease("b", 1)], start).is_empty());
+        let after_outage = start + 60 * RESYNC_PERIOD;
+        assert!(tracker.observe(&[lease("b", 1)], after_outage).is_empty());
+        assert!(tracker.observe(&[lease("b", 1)], after_outage + RESYNC_PERIOD).is_empty());
     }
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
-use trireme_client::{Client, Clock, Config, Synced, Tasks, synced};
+use trireme_client::{Client, Clock, Config, SyncReporter, Tasks, synced};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
 
 use crate::forward::Forwarder;
 use crate::register::{Instance, ROLE, Registrar};
-use crate::server::Names;
+use crate::server::DnsHandler;
 use crate::view::Informers;
 use crate::writer::ZoneWriter;
 use crate::zone::{PodNames, Zone};
@@ -36,21 +36,25 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let writer = ZoneWriter::start(&informers.slices, &tasks);
 
     let address = SocketAddr::new(args.bind_address, args.port);
-    let forwarder = Arc::new(Forwarder::new(args.upstreams(), ways_back(&args, address)));
-    let following = forwarder.clone();
-    context.tasks.spawn_until_shutdown("resolv.conf", OnPanic::Shutdown, async move { following.follow().await });
+    let forwarder = Arc::new(Forwarder::new(args.upstreams(), own_addresses(&args, address)));
+    let reloader = forwarder.clone();
+    context.tasks.spawn_until_shutdown(
+        "resolv.conf",
+        OnPanic::Shutdown,
+        async move { reloader.watch_resolv_conf().await },
+    );
 
     let synced = context.health.flag("synced", Scope::Ready);
-    let zone = Zone::new(options, informers.world().with_endpoints(writer.published()))?;
+    let zone = Zone::new(options, informers.state().with_endpoints(writer.published()))?;
     let is_synced = synced.clone();
-    let names = Names::new(zone, forwarder, move || is_synced.get());
-    let (mut server, local) = names.listen(address).await?;
-    tracing::info!(address = %local, "answering");
+    let handler = DnsHandler::new(zone, forwarder, move || is_synced.get());
+    let (mut server, local) = handler.listen(address).await?;
+    tracing::info!(address = %local, "serving DNS");
 
     let mut registrar = instance(&args, &host, local)?.map(|instance| {
-        (Registrar::new(&client, instance, informers.world()), context.health.flag("registered", Scope::Ready))
+        (Registrar::new(&client, instance, informers.state()), context.health.flag("registered", Scope::Ready))
     });
-    context.serve_pages("0.0.0.0:9153", None).await?;
+    context.serve_endpoints("0.0.0.0:9153", None).await?;
     report_progress(&client, host, &informers, &writer, &tasks);
 
     let registration = async {
@@ -59,7 +63,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         synced.pass();
         tracing::info!("cluster records have synced");
         match &mut registrar {
-            Some((registrar, registered)) => registrar.keep(registered).await,
+            Some((registrar, registered)) => registrar.run(registered).await,
             None => std::future::pending().await,
         }
     };
@@ -68,7 +72,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         () = registration => {}
     }
     if let Some((registrar, _)) = &registrar {
-        match timeout(SHUTDOWN_TIMEOUT, registrar.leave()).await {
+        match timeout(SHUTDOWN_TIMEOUT, registrar.deregister()).await {
             Ok(Ok(())) => sleep(DRAIN_DELAY).await,
             // Without an API server the rules would not be updated anyway.
             Ok(Err(error)) => tracing::debug!(%error, "failed to remove this instance's endpoint"),
@@ -80,13 +84,13 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
 }
 
 /// The addresses at which an upstream resolver would be this server itself.
-fn ways_back(args: &Args, address: SocketAddr) -> Vec<SocketAddr> {
-    let mut ways = vec![SocketAddr::new(args.cluster_dns, 53), address];
-    ways.extend(args.advertise_address.map(|ip| SocketAddr::new(ip, args.port)));
+fn own_addresses(args: &Args, address: SocketAddr) -> Vec<SocketAddr> {
+    let mut addresses = vec![SocketAddr::new(args.cluster_dns, 53), address];
+    addresses.extend(args.advertise_address.map(|ip| SocketAddr::new(ip, args.port)));
     if address.ip().is_unspecified() {
-        ways.push(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), args.port));
+        addresses.push(SocketAddr::new(Ipv4Addr::LOCALHOST.into(), args.port));
     }
-    ways
+    addresses
 }
 
 /// Where Pods reach this instance; `None` if it should not register as an endpoint.
@@ -106,7 +110,7 @@ fn instance(args: &Args, host: &str, local: SocketAddr) -> Result<Option<Instanc
 fn report_progress(client: &Client, host: String, informers: &Informers, writer: &ZoneWriter, tasks: &Tasks) {
     let settings = synced::Settings { role: ROLE, host, nodes: None, clock: Clock::system() };
     let sources = (client.clone(), informers.clone(), writer.clone());
-    let lease = Synced::start(client, settings, tasks, move || {
+    let lease = SyncReporter::start(client, settings, tasks, move || {
         let (client, informers, writer) = sources.clone();
         async move {
             let revision = informers.seen(&client).await;

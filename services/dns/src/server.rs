@@ -23,12 +23,12 @@ use crate::zone::Zone;
 /// The largest UDP response that crosses any network unfragmented, whatever size the client advertises.
 const MAX_UDP_PAYLOAD: u16 = 1232;
 /// The idle timeout of a TCP client.
-const IDLE: Duration = Duration::from_secs(10);
+const TCP_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The number of responses buffered for a slow TCP client.
-const UNREAD: usize = 32;
+const TCP_RESPONSE_BUFFER: usize = 32;
 
 /// The DNS request handler.
-pub struct Names {
+pub struct DnsHandler {
     zone: Zone,
     forwarder: Arc<Forwarder>,
     /// Whether the informers have synced.
@@ -40,19 +40,19 @@ pub struct Names {
 struct Reply {
     code: ResponseCode,
     /// Whether the name belongs to the cluster.
-    own: bool,
+    authoritative: bool,
     answers: Vec<Record>,
     authority: Vec<Record>,
     additional: Vec<Record>,
 }
 
 impl Reply {
-    fn refused(code: ResponseCode) -> Self {
+    fn error(code: ResponseCode) -> Self {
         Self { code, ..Self::default() }
     }
 }
 
-impl Names {
+impl DnsHandler {
     /// Serves from the zone once `synced` returns true, and forwards names outside it.
     #[must_use]
     pub fn new(zone: Zone, forwarder: Arc<Forwarder>, synced: impl Fn() -> bool + Send + Sync + 'static) -> Self {
@@ -64,27 +64,27 @@ impl Names {
     /// # Errors
     /// The address is in use.
     pub async fn listen(self, address: SocketAddr) -> Result<(Server<Self>, SocketAddr), Error> {
-        let failed = |source| Error::Listen { address, source };
-        let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let local = listener.local_addr().map_err(failed)?;
-        let socket = UdpSocket::bind(local).await.map_err(failed)?;
+        let listen_error = |source| Error::Listen { address, source };
+        let listener = TcpListener::bind(address).await.map_err(listen_error)?;
+        let local = listener.local_addr().map_err(listen_error)?;
+        let socket = UdpSocket::bind(local).await.map_err(listen_error)?;
         let mut server = Server::new(self);
-        server.register_listener(listener, IDLE, UNREAD);
+        server.register_listener(listener, TCP_IDLE_TIMEOUT, TCP_RESPONSE_BUFFER);
         server.register_socket(socket);
         Ok((server, local))
     }
 
     async fn reply(&self, request: &Request) -> Reply {
-        let [question] = request.queries.queries() else { return Reply::refused(ResponseCode::FormErr) };
+        let [question] = request.queries.queries() else { return Reply::error(ResponseCode::FormErr) };
         if request.edns.as_ref().is_some_and(|edns| edns.version() > 0) {
-            return Reply::refused(ResponseCode::BADVERS);
+            return Reply::error(ResponseCode::BADVERS);
         }
         if request.metadata.op_code != OpCode::Query {
-            return Reply::refused(ResponseCode::NotImp);
+            return Reply::error(ResponseCode::NotImp);
         }
         let (name, kind) = (question.original().name(), question.query_type());
         if question.query_class() != DNSClass::IN || matches!(kind, RecordType::AXFR | RecordType::IXFR) {
-            return Reply::refused(ResponseCode::Refused);
+            return Reply::error(ResponseCode::Refused);
         }
         self.answer(name, kind).await
     }
@@ -93,14 +93,14 @@ impl Names {
         let synced = (self.synced)();
         if !synced && self.zone.domain().zone_of(name) {
             // The name may exist, although the informers have not seen it yet.
-            return Reply { code: ResponseCode::ServFail, own: true, ..Reply::default() };
+            return Reply { code: ResponseCode::ServFail, authoritative: true, ..Reply::default() };
         }
         if !synced && kind == RecordType::PTR {
             // The address may belong to a Service or Pod, which no upstream resolver knows.
-            return Reply::refused(ResponseCode::ServFail);
+            return Reply::error(ResponseCode::ServFail);
         }
         let Some(answer) = self.zone.answer(name, kind).filter(|_| synced) else {
-            let forwarded = self.forwarder.ask(name, kind).await;
+            let forwarded = self.forwarder.lookup(name, kind).await;
             return Reply {
                 code: forwarded.code,
                 answers: forwarded.records,
@@ -108,9 +108,10 @@ impl Names {
                 ..Reply::default()
             };
         };
-        let mut reply = Reply { own: true, answers: answer.records, additional: answer.additional, ..Reply::default() };
+        let mut reply =
+            Reply { authoritative: true, answers: answer.records, additional: answer.additional, ..Reply::default() };
         if let Some(target) = answer.outside {
-            let forwarded = self.forwarder.ask(&target, kind).await;
+            let forwarded = self.forwarder.lookup(&target, kind).await;
             reply.code = forwarded.code;
             reply.answers.extend(forwarded.records);
             reply.authority = forwarded.authority;
@@ -131,8 +132,8 @@ impl Names {
     }
 
     /// Uses `CoreDNS`' metric names, so that its dashboards work for this server too.
-    fn count(&self, request: &Request, reply: &Reply, took: Duration) {
-        let zone = if reply.own { self.zone.domain().to_ascii() } else { ".".to_owned() };
+    fn record_metrics(&self, request: &Request, reply: &Reply, elapsed: Duration) {
+        let zone = if reply.authoritative { self.zone.domain().to_ascii() } else { ".".to_owned() };
         let kind = match request.queries.queries() {
             [question] if !matches!(question.query_type(), RecordType::Unknown(_)) => {
                 Cow::Owned(question.query_type().to_string())
@@ -155,20 +156,20 @@ impl Names {
         )
         .increment(1);
         metrics::counter!("coredns_dns_responses_total", "zone" => zone.clone(), "rcode" => code).increment(1);
-        metrics::histogram!("coredns_dns_request_duration_seconds", "zone" => zone).record(took.as_secs_f64());
+        metrics::histogram!("coredns_dns_request_duration_seconds", "zone" => zone).record(elapsed.as_secs_f64());
     }
 }
 
 #[async_trait]
-impl RequestHandler for Names {
+impl RequestHandler for DnsHandler {
     async fn handle_request<R: ResponseHandler, T: Time>(&self, request: &Request, mut client: R) -> ResponseInfo {
         let started = Instant::now();
         let reply = self.reply(request).await;
-        self.count(request, &reply, started.elapsed());
+        self.record_metrics(request, &reply, started.elapsed());
 
         let mut metadata = Metadata::response_from_request(&request.metadata);
         metadata.response_code = reply.code;
-        metadata.authoritative = reply.own;
+        metadata.authoritative = reply.authoritative;
         metadata.recursion_available = true;
         let edns = request.edns.as_ref().map(|requested| {
             let mut edns = Edns::new();
@@ -188,3 +189,9 @@ impl RequestHandler for Names {
         })
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DnsHandler`")]
+pub type Names = DnsHandler;

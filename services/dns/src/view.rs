@@ -13,9 +13,9 @@ use trireme_client::{Client, Informer, Store, Tasks, synced};
 /// Label of an EndpointSlice that names its Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The index of slices by `namespace/name` of their Service.
-const SERVICE: &str = "service";
+const SERVICE_INDEX: &str = "service";
 /// The index of Services, slices and Pods by address.
-const ADDRESS: &str = "address";
+const ADDRESS_INDEX: &str = "address";
 
 /// The ready endpoints of each Service that has any, by `namespace/name`.
 pub(crate) type EndpointTable = OrdMap<String, Arc<[Target]>>;
@@ -24,7 +24,7 @@ pub(crate) type PublishedEndpoints = Arc<ArcSwap<EndpointTable>>;
 
 /// The cluster's objects. Reads never block, and keep working while the API server is unavailable.
 #[derive(Clone, Debug)]
-pub struct World {
+pub struct ClusterState {
     services: Store<Service>,
     slices: Store<EndpointSlice>,
     namespaces: Store<Namespace>,
@@ -48,11 +48,11 @@ pub struct Target {
 /// A port of a target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Port {
-    /// Its name; empty if it has none.
+    /// The port's name; empty if it has none.
     pub name: String,
     /// `tcp`, `udp` or `sctp`.
     pub protocol: String,
-    /// Its number.
+    /// The port number.
     pub number: u16,
 }
 
@@ -66,7 +66,7 @@ impl Port {
     }
 }
 
-/// The informers that maintain a [`World`].
+/// The informers that maintain a [`ClusterState`].
 #[derive(Clone, Debug)]
 pub struct Informers {
     /// All Services.
@@ -84,14 +84,14 @@ impl Informers {
     #[must_use]
     pub fn start(client: &Client, with_pods: bool, tasks: &Tasks) -> Self {
         let pods = || {
-            let lean = |pod: &mut Pod| (pod.spec, pod.metadata.annotations) = (None, None);
-            Informer::builder(client).transform(lean).index(ADDRESS, pod_addresses).start(tasks)
+            let strip = |pod: &mut Pod| (pod.spec, pod.metadata.annotations) = (None, None);
+            Informer::builder(client).transform(strip).index(ADDRESS_INDEX, pod_addresses).start(tasks)
         };
         Self {
-            services: Informer::builder(client).index(ADDRESS, cluster_addresses).start(tasks),
+            services: Informer::builder(client).index(ADDRESS_INDEX, cluster_addresses).start(tasks),
             slices: Informer::builder(client)
-                .index(SERVICE, service_of)
-                .index(ADDRESS, endpoint_addresses)
+                .index(SERVICE_INDEX, service_of)
+                .index(ADDRESS_INDEX, endpoint_addresses)
                 .start(tasks),
             namespaces: Informer::builder(client).metadata_only().start(tasks),
             pods: with_pods.then(pods),
@@ -100,8 +100,8 @@ impl Informers {
 
     /// A view of their stores.
     #[must_use]
-    pub fn world(&self) -> World {
-        World {
+    pub fn state(&self) -> ClusterState {
+        ClusterState {
             services: self.services.store(),
             slices: self.slices.store(),
             namespaces: self.namespaces.store(),
@@ -110,7 +110,7 @@ impl Informers {
         }
     }
 
-    /// Whether everything was listed once.
+    /// Whether every informer has completed its initial list.
     #[must_use]
     pub fn have_synced(&self) -> bool {
         self.services.has_synced()
@@ -119,7 +119,7 @@ impl Informers {
             && self.pods.as_ref().is_none_or(Informer::has_synced)
     }
 
-    /// Waits until everything was listed once.
+    /// Waits until every informer has completed its initial list.
     pub async fn synced(&self) {
         tokio::join!(self.services.synced(), self.slices.synced(), self.namespaces.synced());
         if let Some(pods) = &self.pods {
@@ -131,29 +131,32 @@ impl Informers {
     pub async fn seen(&self, client: &Client) -> i64 {
         let pods = async {
             match &self.pods {
-                Some(pods) => synced::seen(client, pods).await,
+                Some(pods) => synced::synced_revision(client, pods).await,
                 None => i64::MAX,
             }
         };
         let (services, slices, namespaces, pods) = tokio::join!(
-            synced::seen(client, &self.services),
-            synced::seen(client, &self.slices),
-            synced::seen(client, &self.namespaces),
+            synced::synced_revision(client, &self.services),
+            synced::synced_revision(client, &self.slices),
+            synced::synced_revision(client, &self.namespaces),
             pods
         );
         services.min(slices).min(namespaces).min(pods)
     }
 }
 
-impl World {
-    /// A static world with these objects, for tests.
+impl ClusterState {
+    /// A static state with these objects, for tests.
     #[must_use]
     pub fn of(services: Vec<Service>, slices: Vec<EndpointSlice>, namespaces: Vec<Namespace>, pods: Vec<Pod>) -> Self {
         Self {
-            services: Store::of(vec![(ADDRESS, index(cluster_addresses))], services),
-            slices: Store::of(vec![(SERVICE, index(service_of)), (ADDRESS, index(endpoint_addresses))], slices),
+            services: Store::of(vec![(ADDRESS_INDEX, index(cluster_addresses))], services),
+            slices: Store::of(
+                vec![(SERVICE_INDEX, index(service_of)), (ADDRESS_INDEX, index(endpoint_addresses))],
+                slices,
+            ),
             namespaces: Store::of(Vec::new(), namespaces),
-            pods: Some(Store::of(vec![(ADDRESS, index(pod_addresses))], pods)),
+            pods: Some(Store::of(vec![(ADDRESS_INDEX, index(pod_addresses))], pods)),
             endpoints: None,
         }
     }
@@ -172,7 +175,8 @@ impl World {
     /// Whether a Pod of the namespace has the address.
     #[must_use]
     pub fn has_pod(&self, namespace: &str, address: IpAddr) -> bool {
-        let pods = self.pods.as_ref().map(|pods| pods.by_index(ADDRESS, &address.to_string())).unwrap_or_default();
+        let pods =
+            self.pods.as_ref().map(|pods| pods.by_index(ADDRESS_INDEX, &address.to_string())).unwrap_or_default();
         pods.iter().any(|pod| pod.metadata.namespace.as_deref() == Some(namespace))
     }
 
@@ -206,7 +210,7 @@ impl World {
     /// The Service with this cluster IP: its namespace and name.
     #[must_use]
     pub fn service_at(&self, address: IpAddr) -> Option<(String, String)> {
-        let service = self.services.by_index(ADDRESS, &address.to_string()).into_iter().next()?;
+        let service = self.services.by_index(ADDRESS_INDEX, &address.to_string()).into_iter().next()?;
         Some((service.metadata.namespace.clone()?, service.metadata.name.clone()?))
     }
 
@@ -214,14 +218,14 @@ impl World {
     #[must_use]
     pub fn endpoints_at(&self, address: IpAddr) -> Vec<(String, String, String)> {
         let mut found = Vec::new();
-        for slice in self.slices.by_index(ADDRESS, &address.to_string()) {
+        for slice in self.slices.by_index(ADDRESS_INDEX, &address.to_string()) {
             let (Some(namespace), Some(service)) = (&slice.metadata.namespace, service_name(&slice)) else { continue };
-            for (endpoint, _) in ready(&slice).filter(|(_, at)| *at == address) {
+            for (endpoint, _) in ready_endpoints(&slice).filter(|(_, candidate)| *candidate == address) {
                 found.push((namespace.clone(), service.to_owned(), label(endpoint, address)));
             }
         }
-        let unnamed = address_label(address);
-        found.sort_by(|a, b| (a.2 == unnamed, a).cmp(&(b.2 == unnamed, b)));
+        let default_label = address_label(address);
+        found.sort_by(|a, b| (a.2 == default_label, a).cmp(&(b.2 == default_label, b)));
         found.dedup();
         found
     }
@@ -230,11 +234,11 @@ impl World {
 /// The ready endpoints in all slices of a Service, which is named `namespace/name`.
 pub(crate) fn merge_endpoints(slices: &Store<EndpointSlice>, service: &str) -> Arc<[Target]> {
     let mut targets: Vec<Target> = Vec::new();
-    for slice in slices.by_index(SERVICE, service) {
+    for slice in slices.by_index(SERVICE_INDEX, service) {
         let ports = slice.ports.iter().flatten();
         let ports: Arc<[Port]> =
             ports.filter_map(|port| Port::new(port.name.as_ref(), port.protocol.as_ref(), port.port?)).collect();
-        for (endpoint, address) in ready(&slice) {
+        for (endpoint, address) in ready_endpoints(&slice) {
             targets.push(Target { label: Some(label(endpoint, address)), address, ports: ports.clone() });
         }
     }
@@ -246,9 +250,10 @@ pub(crate) fn merge_endpoints(slices: &Store<EndpointSlice>, service: &str) -> A
 pub fn cluster_ips(service: &Service) -> Vec<IpAddr> {
     let Some(spec) = &service.spec else { return Vec::new() };
     // An API server from before dual stack sets only the single address.
-    let all = spec.cluster_ips.as_ref().filter(|all| !all.is_empty());
-    let texts = all.map_or_else(|| spec.cluster_ip.iter().collect::<Vec<_>>(), |all| all.iter().collect());
-    texts.into_iter().filter_map(|ip| ip.parse().ok()).collect()
+    let cluster_ips = spec.cluster_ips.as_ref().filter(|cluster_ips| !cluster_ips.is_empty());
+    let ips = cluster_ips
+        .map_or_else(|| spec.cluster_ip.iter().collect::<Vec<_>>(), |cluster_ips| cluster_ips.iter().collect());
+    ips.into_iter().filter_map(|ip| ip.parse().ok()).collect()
 }
 
 /// The cluster IPs of a Service with its ports.
@@ -262,13 +267,13 @@ pub fn cluster_targets(service: &Service) -> Vec<Target> {
 
 /// The ready endpoints, each with all its addresses. If a Service publishes not-ready addresses, its slices mark them
 /// as ready.
-fn ready(slice: &EndpointSlice) -> impl Iterator<Item = (&Endpoint, IpAddr)> {
-    let takes = |endpoint: &&Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true);
+fn ready_endpoints(slice: &EndpointSlice) -> impl Iterator<Item = (&Endpoint, IpAddr)> {
+    let is_ready = |endpoint: &&Endpoint| endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true);
     slice
         .endpoints
         .iter()
         .flatten()
-        .filter(takes)
+        .filter(is_ready)
         .flat_map(|endpoint| endpoint.addresses.iter().filter_map(move |ip| Some((endpoint, ip.parse().ok()?))))
 }
 
@@ -310,10 +315,10 @@ fn cluster_addresses(service: &Service) -> Vec<String> {
 }
 
 fn endpoint_addresses(slice: &EndpointSlice) -> Vec<String> {
-    let mut all: Vec<String> = ready(slice).map(|(_, address)| address.to_string()).collect();
-    all.sort_unstable();
-    all.dedup();
-    all
+    let mut addresses: Vec<String> = ready_endpoints(slice).map(|(_, address)| address.to_string()).collect();
+    addresses.sort_unstable();
+    addresses.dedup();
+    addresses
 }
 
 fn service_name(slice: &EndpointSlice) -> Option<&str> {
@@ -328,8 +333,22 @@ pub(crate) fn service_of(slice: &EndpointSlice) -> Vec<String> {
 
 fn pod_addresses(pod: &Pod) -> Vec<String> {
     let status = pod.status.iter();
-    let all = status.flat_map(|status| status.pod_ips.iter().flatten());
-    all.filter_map(|ip| ip.ip.parse::<IpAddr>().ok()).map(|ip| ip.to_string()).collect()
+    let pod_ips = status.flat_map(|status| status.pod_ips.iter().flatten());
+    pod_ips.filter_map(|ip| ip.ip.parse::<IpAddr>().ok()).map(|ip| ip.to_string()).collect()
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ClusterState`")]
+pub type World = ClusterState;
+
+impl Informers {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `state`")]
+    pub fn world(&self) -> ClusterState {
+        self.state()
+    }
 }
 
 #[cfg(test)]
@@ -337,7 +356,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_is_a_label_and_back() {
+    fn address_labels_round_trip() {
         for (address, text) in
             [("10.244.0.7", "10-244-0-7"), ("5678:abcd::2", "5678-abcd--2"), ("fd00::", "fd00--0"), ("::1", "--1")]
         {

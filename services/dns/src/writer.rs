@@ -1,8 +1,8 @@
 //! The supervised actor that maintains the zone's endpoint records.
 //!
-//! Other records are single lookups in an informer's store. Endpoints have to be merged from a Service's slices, which is
-//! done here once per change and not for every query. Queries read an immutable [`EndpointTable`]. After a panic they keep
-//! the last one until a new actor has rebuilt it from the store.
+//! Other records are single lookups in an informer's store. Endpoints have to be merged from a Service's slices, which
+//! is done here once per change and not for every query. Queries read an immutable [`EndpointTable`]. After a panic
+//! they keep the last one until a new actor has rebuilt it from the store.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ async fn forward(
             else => return,
         };
         let events = first.into_iter().chain(std::iter::from_fn(|| changes.try_recv().ok()));
-        let services = events.flat_map(|event| affected(&event)).collect();
+        let services = events.flat_map(|event| affected_services(&event)).collect();
         deliver(&writer, Update(services)).await;
         if let Some(flush) = flush {
             // The requester may have stopped waiting.
@@ -107,7 +107,7 @@ where
 }
 
 /// The Services whose endpoints an event changes: two, if a slice's label moved it.
-fn affected(event: &Event<EndpointSlice>) -> Vec<String> {
+fn affected_services(event: &Event<EndpointSlice>) -> Vec<String> {
     match &event.change {
         Change::Added(slice) | Change::Deleted(slice) => view::service_of(slice),
         Change::Updated { old, new } => [view::service_of(old), view::service_of(new)].concat(),
@@ -201,7 +201,7 @@ mod tests {
         let writer = ZoneWriter::start(&informers.slices, &tasks);
         let domain = Name::from_ascii("cluster.local.").unwrap();
         let options = Options { domain, ttl: 5, server: [10, 96, 0, 10].into(), pod_names: PodNames::Disabled };
-        let zone = Zone::new(options, informers.world().with_endpoints(writer.published())).unwrap();
+        let zone = Zone::new(options, informers.state().with_endpoints(writer.published())).unwrap();
         let caught_up = async |revision: i64| {
             trireme_testkit::poll::holds("the informer", || informers.slices.revision() >= revision).await.unwrap();
             timeout(TIMEOUT, writer.flush()).await.unwrap();

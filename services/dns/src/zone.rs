@@ -1,8 +1,8 @@
 //! Computes the cluster's DNS records. No I/O.
 //!
-//! Records follow Kubernetes' DNS-based service discovery 1.1.0, and `CoreDNS` where that is silent: an endpoint without a
-//! hostname is named by its address, an SRV query for a Service returns all its ports, the endpoints of a Service with a
-//! cluster IP have names too, and unknown reverse names are forwarded.
+//! Records follow Kubernetes' DNS-based service discovery 1.1.0, and `CoreDNS` where that is silent: an endpoint
+//! without a hostname is named by its address, an SRV query for a Service returns all its ports, the endpoints of a
+//! Service with a cluster IP have names too, and unknown reverse names are forwarded.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -12,10 +12,10 @@ use hickory_proto::rr::rdata::{A, AAAA, CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 use k8s_openapi::api::core::v1::Service;
 
-use crate::view::{self, Port, Target, World};
+use crate::view::{self, ClusterState, Port, Target};
 
 /// The specification's version, served at `dns-version.<domain>`.
-const SCHEMA: &str = "1.1.0";
+const SCHEMA_VERSION: &str = "1.1.0";
 /// The TTL of that record, in seconds.
 const SCHEMA_TTL: u32 = 28_800;
 /// The maximum length of a CNAME chain.
@@ -54,7 +54,7 @@ pub struct Zone {
     server: Name,
     /// `hostmaster.<domain>`.
     contact: Name,
-    world: World,
+    cluster: ClusterState,
 }
 
 /// The zone's answer to a query.
@@ -71,27 +71,27 @@ pub struct Answer {
 }
 
 /// The data at a name.
-enum Held {
+enum NameData {
     /// A CNAME to another name.
     Alias(Name),
     /// Records of the queried type, and the addresses of their targets.
     Data(Vec<RData>, Vec<(Name, IpAddr)>),
 }
 
-impl Held {
+impl NameData {
     /// The name exists, but has no record of the type.
-    fn nothing() -> Self {
+    fn no_data() -> Self {
         Self::Data(Vec::new(), Vec::new())
     }
 
     /// The addresses that match the queried type, without duplicates.
-    fn addresses(all: impl IntoIterator<Item = IpAddr>, kind: RecordType) -> Self {
+    fn addresses(candidates: impl IntoIterator<Item = IpAddr>, kind: RecordType) -> Self {
         let is_requested = |address: &IpAddr| match kind {
             RecordType::A => address.is_ipv4(),
             RecordType::AAAA => address.is_ipv6(),
             _ => false,
         };
-        let mut addresses: Vec<IpAddr> = all.into_iter().filter(is_requested).collect();
+        let mut addresses: Vec<IpAddr> = candidates.into_iter().filter(is_requested).collect();
         addresses.sort_unstable();
         addresses.dedup();
         Self::Data(addresses.into_iter().map(address_data).collect(), Vec::new())
@@ -99,14 +99,14 @@ impl Held {
 }
 
 impl Zone {
-    /// Creates the zone for this world.
+    /// Creates the zone for this cluster state.
     ///
     /// # Errors
     /// The domain is too long to have names under it.
-    pub fn new(options: Options, world: World) -> Result<Self, ProtoError> {
+    pub fn new(options: Options, cluster: ClusterState) -> Result<Self, ProtoError> {
         let server = Name::from_ascii("ns.dns")?.append_domain(&options.domain)?;
         let contact = Name::from_ascii("hostmaster")?.append_domain(&options.domain)?;
-        Ok(Self { options, server, contact, world })
+        Ok(Self { options, server, contact, cluster })
     }
 
     /// The domain.
@@ -124,18 +124,19 @@ impl Zone {
         let mut answer = Answer::default();
         let mut name = name.clone();
         while answer.records.len() < MAX_CNAME_CHAIN {
-            match self.held(&name, kind) {
+            match self.lookup(&name, kind) {
                 None => {
                     answer.missing = true;
                     return Some(answer);
                 }
-                Some(Held::Data(data, named)) => {
+                Some(NameData::Data(data, additional)) => {
                     answer.records.extend(data.into_iter().map(|data| self.record(name.clone(), data)));
-                    let named = named.into_iter().map(|(name, address)| self.record(name, address_data(address)));
-                    answer.additional.extend(named);
+                    let additional =
+                        additional.into_iter().map(|(name, address)| self.record(name, address_data(address)));
+                    answer.additional.extend(additional);
                     return Some(answer);
                 }
-                Some(Held::Alias(target)) => {
+                Some(NameData::Alias(target)) => {
                     answer.records.push(self.record(name, RData::CNAME(CNAME(target.clone()))));
                     if kind == RecordType::CNAME {
                         return Some(answer);
@@ -175,19 +176,19 @@ impl Zone {
     }
 
     /// Looks up a name in the domain; `None` if it does not exist.
-    fn held(&self, name: &Name, kind: RecordType) -> Option<Held> {
-        let own = name.iter().count() - self.domain().iter().count();
+    fn lookup(&self, name: &Name, kind: RecordType) -> Option<NameData> {
+        let label_count = name.iter().count() - self.domain().iter().count();
         let labels: Vec<String> =
-            name.iter().take(own).map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
+            name.iter().take(label_count).map(|label| String::from_utf8_lossy(label).to_ascii_lowercase()).collect();
         let labels: Vec<&str> = labels.iter().map(String::as_str).collect();
         match labels[..] {
             [] => Some(self.apex(kind)),
             ["dns-version"] if kind == RecordType::TXT => {
-                Some(Held::Data(vec![RData::TXT(TXT::try_from(SCHEMA.to_owned()).ok()?)], Vec::new()))
+                Some(NameData::Data(vec![RData::TXT(TXT::try_from(SCHEMA_VERSION.to_owned()).ok()?)], Vec::new()))
             }
-            ["dns-version" | "dns" | "svc" | "pod"] => Some(Held::nothing()),
-            ["ns", "dns"] => Some(Held::addresses([self.options.server], kind)),
-            [namespace, "svc" | "pod"] => self.world.has_namespace(namespace).then(Held::nothing),
+            ["dns-version" | "dns" | "svc" | "pod"] => Some(NameData::no_data()),
+            ["ns", "dns"] => Some(NameData::addresses([self.options.server], kind)),
+            [namespace, "svc" | "pod"] => self.cluster.has_namespace(namespace).then(NameData::no_data),
             [pod, namespace, "pod"] => self.pod(pod, namespace, kind),
             [service, namespace, "svc"] => self.service(service, namespace, kind),
             [label, service, namespace, "svc"] => match label.strip_prefix('_') {
@@ -201,115 +202,125 @@ impl Zone {
         }
     }
 
-    fn apex(&self, kind: RecordType) -> Held {
+    fn apex(&self, kind: RecordType) -> NameData {
         match kind {
-            RecordType::SOA => Held::Data(vec![self.soa()], Vec::new()),
+            RecordType::SOA => NameData::Data(vec![self.soa()], Vec::new()),
             RecordType::NS => {
-                let named = vec![(self.server.clone(), self.options.server)];
-                Held::Data(vec![RData::NS(NS(self.server.clone()))], named)
+                let additional = vec![(self.server.clone(), self.options.server)];
+                NameData::Data(vec![RData::NS(NS(self.server.clone()))], additional)
             }
-            _ => Held::nothing(),
+            _ => NameData::no_data(),
         }
     }
 
-    fn pod(&self, label: &str, namespace: &str, kind: RecordType) -> Option<Held> {
+    fn pod(&self, label: &str, namespace: &str, kind: RecordType) -> Option<NameData> {
         let address = view::labelled_address(label)?;
-        let known = match self.options.pod_names {
+        let exists = match self.options.pod_names {
             PodNames::Disabled => false,
-            PodNames::Insecure => self.world.has_namespace(namespace),
-            PodNames::Verified => self.world.has_pod(namespace, address),
+            PodNames::Insecure => self.cluster.has_namespace(namespace),
+            PodNames::Verified => self.cluster.has_pod(namespace, address),
         };
-        known.then(|| Held::addresses([address], kind))
+        exists.then(|| NameData::addresses([address], kind))
     }
 
-    fn service(&self, service: &str, namespace: &str, kind: RecordType) -> Option<Held> {
-        if let Some(target) = external_name(self.world.service(namespace, service)?.as_ref()) {
-            return target.map(Held::Alias);
+    fn service(&self, service: &str, namespace: &str, kind: RecordType) -> Option<NameData> {
+        if let Some(target) = external_name(self.cluster.service(namespace, service)?.as_ref()) {
+            return target.map(NameData::Alias);
         }
         let targets = self.targets(service, namespace)?;
-        Some(self.led_to(&targets, service, namespace, kind))
+        Some(self.target_records(&targets, service, namespace, kind))
     }
 
     /// An endpoint of a Service, by its hostname or address.
-    fn endpoint(&self, label: &str, service: &str, namespace: &str, kind: RecordType) -> Option<Held> {
-        if external_name(self.world.service(namespace, service)?.as_ref()).is_some() {
+    fn endpoint(&self, label: &str, service: &str, namespace: &str, kind: RecordType) -> Option<NameData> {
+        if external_name(self.cluster.service(namespace, service)?.as_ref()).is_some() {
             return None;
         }
-        let all = self.world.shared_endpoints(namespace, service);
+        let endpoints = self.cluster.shared_endpoints(namespace, service);
         let targets: Vec<Target> =
-            all.iter().filter(|target| target.label.as_deref() == Some(label)).cloned().collect();
-        (!targets.is_empty()).then(|| self.led_to(&targets, service, namespace, kind))
+            endpoints.iter().filter(|target| target.label.as_deref() == Some(label)).cloned().collect();
+        (!targets.is_empty()).then(|| self.target_records(&targets, service, namespace, kind))
     }
 
     /// `_tcp.<service>` has no records, but there are names under it.
-    fn protocol(&self, protocol: &str, service: &str, namespace: &str) -> Option<Held> {
+    fn protocol(&self, protocol: &str, service: &str, namespace: &str) -> Option<NameData> {
         let targets = self.targets(service, namespace)?;
         let mut ports = targets.iter().flat_map(|target| target.ports.iter());
-        ports.any(|port| !port.name.is_empty() && port.protocol == protocol).then(Held::nothing)
+        ports.any(|port| !port.name.is_empty() && port.protocol == protocol).then(NameData::no_data)
     }
 
-    fn port(&self, name: &str, protocol: &str, service: &str, namespace: &str, kind: RecordType) -> Option<Held> {
+    fn port(&self, name: &str, protocol: &str, service: &str, namespace: &str, kind: RecordType) -> Option<NameData> {
         let targets = self.targets(service, namespace)?;
-        let wanted = |port: &Port| !name.is_empty() && port.name == name && port.protocol == protocol;
-        if !targets.iter().any(|target| target.ports.iter().any(wanted)) {
+        let is_requested = |port: &Port| !name.is_empty() && port.name == name && port.protocol == protocol;
+        if !targets.iter().any(|target| target.ports.iter().any(is_requested)) {
             return None;
         }
         Some(match kind {
-            RecordType::SRV => self.srv(&targets, service, namespace, wanted),
-            _ => Held::nothing(),
+            RecordType::SRV => self.srv(&targets, service, namespace, is_requested),
+            _ => NameData::no_data(),
         })
     }
 
     /// A Service's targets; `None` if it has no name, like a headless Service without ready endpoints.
     fn targets(&self, service: &str, namespace: &str) -> Option<Arc<[Target]>> {
-        let object = self.world.service(namespace, service)?;
+        let object = self.cluster.service(namespace, service)?;
         if external_name(&object).is_some() {
             return None;
         }
-        let own = view::cluster_targets(&object);
-        let targets = if own.is_empty() { self.world.shared_endpoints(namespace, service) } else { own.into() };
+        let cluster_targets = view::cluster_targets(&object);
+        let targets = if cluster_targets.is_empty() {
+            self.cluster.shared_endpoints(namespace, service)
+        } else {
+            cluster_targets.into()
+        };
         (!targets.is_empty()).then_some(targets)
     }
 
     /// The addresses of targets, or all their ports.
-    fn led_to(&self, targets: &[Target], service: &str, namespace: &str, kind: RecordType) -> Held {
+    fn target_records(&self, targets: &[Target], service: &str, namespace: &str, kind: RecordType) -> NameData {
         match kind {
             RecordType::SRV => self.srv(targets, service, namespace, |_| true),
-            _ => Held::addresses(targets.iter().map(|target| target.address), kind),
+            _ => NameData::addresses(targets.iter().map(|target| target.address), kind),
         }
     }
 
-    /// The SRV records of targets, for the ports that are wanted.
-    fn srv(&self, targets: &[Target], service: &str, namespace: &str, wanted: impl Fn(&Port) -> bool) -> Held {
-        let mut listening = Vec::new();
-        let mut named = Vec::new();
+    /// The SRV records of targets, for the requested ports.
+    fn srv(
+        &self,
+        targets: &[Target],
+        service: &str,
+        namespace: &str,
+        is_requested: impl Fn(&Port) -> bool,
+    ) -> NameData {
+        let mut host_ports = Vec::new();
+        let mut additional = Vec::new();
         for target in targets {
-            let mut ports = target.ports.iter().filter(|port| wanted(port)).peekable();
+            let mut ports = target.ports.iter().filter(|port| is_requested(port)).peekable();
             if ports.peek().is_some()
                 && let Some(name) = self.name_of(target.label.as_deref(), service, namespace)
             {
-                listening.extend(ports.map(|port| (name.clone(), port.number)));
-                named.push((name, target.address));
+                host_ports.extend(ports.map(|port| (name.clone(), port.number)));
+                additional.push((name, target.address));
             }
         }
         // Targets of one name differ in their address only.
-        listening.sort();
-        listening.dedup();
-        named.sort();
-        named.dedup();
-        let weight = u16::try_from(100 / listening.len().max(1)).unwrap_or(1).max(1);
+        host_ports.sort();
+        host_ports.dedup();
+        additional.sort();
+        additional.dedup();
+        let weight = u16::try_from(100 / host_ports.len().max(1)).unwrap_or(1).max(1);
         let record = |(target, port)| RData::SRV(SRV::new(0, weight, port, target));
-        Held::Data(listening.into_iter().map(record).collect(), named)
+        NameData::Data(host_ports.into_iter().map(record).collect(), additional)
     }
 
     /// The names of an address: that of the Service with this cluster IP, or else those of the endpoints that have it.
     fn reverse(&self, name: &Name) -> Option<Answer> {
         let network = name.parse_arpa_name().ok().filter(|network| network.prefix_len() == network.max_prefix_len())?;
         let address = network.addr();
-        let targets: Vec<Name> = match self.world.service_at(address) {
+        let targets: Vec<Name> = match self.cluster.service_at(address) {
             Some((namespace, service)) => self.name_of(None, &service, &namespace).into_iter().collect(),
             None => {
-                let endpoints = self.world.endpoints_at(address);
+                let endpoints = self.cluster.endpoints_at(address);
                 endpoints.iter().filter_map(|(ns, service, label)| self.name_of(Some(label), service, ns)).collect()
             }
         };

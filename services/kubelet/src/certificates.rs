@@ -1,4 +1,5 @@
-//! The kubelet's certificates from the cluster's signers: TLS bootstrapping, and rotation of the client and serving ones.
+//! The kubelet's certificates from the cluster's signers: TLS bootstrapping, and rotation of the client and serving
+//! ones.
 
 use crate::config::Config;
 use crate::error::{Error, Result};
@@ -16,7 +17,8 @@ use trireme_pki::Identity;
 /// The timeout for the first request to be approved and signed, as upstream.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// Creates the file of `--kubeconfig` with the credentials of `--bootstrap-kubeconfig`, unless there is a valid certificate.
+/// Creates the file of `--kubeconfig` with the credentials of `--bootstrap-kubeconfig`, unless there is a valid
+/// certificate.
 pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
     let (Some(bootstrap), Some(kubeconfig)) = (&config.bootstrap_kubeconfig, &config.client.kubeconfig) else {
         return Ok(());
@@ -37,7 +39,8 @@ pub(crate) async fn bootstrap(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Switches a client to the file that rotation writes. As upstream, the kubeconfig's certificate is only its first content.
+/// Switches a client to the certificate file that rotation writes. As upstream, the kubeconfig's certificate only seeds
+/// that file.
 pub(crate) fn use_rotated(config: &Config, client: trireme_client::Config) -> Result<trireme_client::Config> {
     let Some((chain, key)) = client.identity.as_ref().filter(|_| config.rotate_certificates) else { return Ok(client) };
     let certificate = client_certificate(config)?;
@@ -48,7 +51,7 @@ pub(crate) fn use_rotated(config: &Config, client: trireme_client::Config) -> Re
     Ok(client.with_certificate_file(&certificate.file)?)
 }
 
-/// Starts the enabled rotations. With that of the serving certificate, `config.tls` is set to its file.
+/// Starts the enabled rotations. Serving certificate rotation points `config.tls` at the rotated file.
 pub(crate) fn start_rotation(
     config: &mut Config,
     addresses: &[String],
@@ -97,8 +100,8 @@ fn has_valid_certificate(kubeconfig: &Path) -> bool {
 /// Renders a kubeconfig for the same API server that authenticates with this certificate.
 fn render_kubeconfig(server: &trireme_client::Config, certificate: &Path) -> String {
     let mut cluster = json!({"server": server.server.as_str().trim_end_matches('/')});
-    if let Some(authority) = &server.certificate_authority {
-        cluster["certificate-authority-data"] = json!(STANDARD.encode(authority));
+    if let Some(ca) = &server.certificate_authority {
+        cluster["certificate-authority-data"] = json!(STANDARD.encode(ca));
     }
     if let Some(name) = &server.tls_server_name {
         cluster["tls-server-name"] = json!(name);
@@ -121,15 +124,16 @@ fn render_kubeconfig(server: &trireme_client::Config, certificate: &Path) -> Str
 
 /// Writes a file atomically, readable only by its owner. Creates the parent directory if it is missing.
 fn write(path: &Path, content: &[u8]) -> Result<()> {
-    let new = path.with_extension("tmp");
-    let put = || -> std::io::Result<()> {
+    let temp_path = path.with_extension("tmp");
+    let write_atomically = || -> std::io::Result<()> {
         path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-        let mut file = std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
+        let mut file =
+            std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&temp_path)?;
         file.write_all(content)?;
         file.sync_all()?;
-        std::fs::rename(&new, path)
+        std::fs::rename(&temp_path, path)
     };
-    put().map_err(|error| Error::io("write", path, error))
+    write_atomically().map_err(|error| Error::io("write", path, error))
 }
 
 #[cfg(test)]
@@ -140,7 +144,7 @@ mod tests {
     use trireme_pki::Pki;
 
     #[test]
-    fn rotation_starts_from_the_kubeconfigs_certificate_and_then_keeps_its_own() {
+    fn kubeconfig_certificate_only_seeds_rotation() {
         let directory = tempfile::tempdir().unwrap();
         let (bootstrap, kubeconfig) = (directory.path().join("bootstrap"), directory.path().join("new/kubelet.conf"));
         let token = "{current-context: c, contexts: [{name: c, context: {cluster: c, user: u}}], clusters: [{name: c, \

@@ -1,4 +1,4 @@
-//! The kubelet's configuration: flags take precedence over the KubeletConfiguration file, and that over defaults.
+//! The kubelet's configuration. Flags override the KubeletConfiguration file, which overrides the defaults.
 
 mod fields;
 mod file;
@@ -113,7 +113,7 @@ pub struct Config {
     pub(crate) debugging_handlers: bool,
     /// How often a Pod is synced when nothing changes.
     pub(crate) sync_period: Duration,
-    /// The longest backoff before a container is restarted.
+    /// The maximum backoff before a container is restarted.
     pub(crate) max_restart_backoff: Duration,
     pub(crate) log_rotation_period: Duration,
     pub(crate) volume_stats_period: Duration,
@@ -165,7 +165,7 @@ impl Config {
         let bytes = |text: String| Quantity::parse(&text).map(|quantity| quantity.value());
         let log_max = file.container_log_max_size.map(bytes).transpose();
         let log_max = log_max.map_err(|error| Error::Config(format!("containerLogMaxSize: {error}")))?;
-        let verification = Verification::of(
+        let verification = Verification::parse(
             &file.image_pull_credentials_verification_policy,
             &file.preloaded_images_verification_allowlist,
         )?;
@@ -191,7 +191,7 @@ impl Config {
                 .node_labels
                 .iter()
                 .filter(|text| !text.is_empty())
-                .map(|text| label(text))
+                .map(|text| parse_label(text))
                 .collect::<Result<_>>()?,
             taints,
             external_cloud_provider: flags.cloud_provider.as_deref() == Some("external"),
@@ -271,8 +271,8 @@ impl Config {
     }
 }
 
-fn node_name(given: Option<&str>) -> Result<String> {
-    let name = trireme_service::node_name(given)
+fn node_name(hostname_override: Option<&str>) -> Result<String> {
+    let name = trireme_service::node_name(hostname_override)
         .map_err(|error| Error::Config(format!("{error}; use --hostname-override")))?;
     let problems = trireme_machinery::names::is_dns1123_subdomain(&name);
     if !problems.is_empty() {
@@ -284,8 +284,8 @@ fn node_name(given: Option<&str>) -> Result<String> {
 fn max_restart_backoff(file: &File) -> Result<Duration> {
     const FIELD: &str = "crashLoopBackOff.maxContainerRestartPeriod";
     let period = duration(FIELD, file.crash_loop_back_off.max_container_restart_period.as_deref())?;
-    Some(period.unwrap_or(backoff::LONGEST))
-        .filter(|period| (Duration::from_secs(1)..=backoff::LONGEST).contains(period))
+    Some(period.unwrap_or(backoff::MAX_DELAY))
+        .filter(|period| (Duration::from_secs(1)..=backoff::MAX_DELAY).contains(period))
         .ok_or_else(|| Error::Config(format!("{FIELD} must be between 1s and 300s")))
 }
 
@@ -297,7 +297,12 @@ fn oom_score_adj(flags: &Flags, file: &File) -> Result<i32> {
 
 fn taints(flags: &Flags, file: &File) -> Result<Vec<(String, String, String)>> {
     if !flags.register_with_taints.is_empty() {
-        return flags.register_with_taints.iter().filter(|text| !text.is_empty()).map(|text| taint(text)).collect();
+        return flags
+            .register_with_taints
+            .iter()
+            .filter(|text| !text.is_empty())
+            .map(|text| parse_taint(text))
+            .collect();
     }
     let taints = file.register_with_taints.iter().cloned().map(|taint| {
         if !TAINT_EFFECTS.contains(&taint.effect.as_str()) {
@@ -308,17 +313,17 @@ fn taints(flags: &Flags, file: &File) -> Result<Vec<(String, String, String)>> {
     taints.collect()
 }
 
-fn label(text: &str) -> Result<(String, String)> {
+fn parse_label(text: &str) -> Result<(String, String)> {
     let pair = text.split_once('=').map(|(key, value)| (key.to_owned(), value.to_owned()));
     pair.ok_or_else(|| Error::Config(format!("--node-labels: \"{text}\" is not key=value")))
 }
 
-fn taint(text: &str) -> Result<(String, String, String)> {
-    let bad = || Error::Config(format!("--register-with-taints: \"{text}\" is not key=value:effect"));
-    let (key, effect) = text.rsplit_once(':').ok_or_else(bad)?;
+fn parse_taint(text: &str) -> Result<(String, String, String)> {
+    let invalid = || Error::Config(format!("--register-with-taints: \"{text}\" is not key=value:effect"));
+    let (key, effect) = text.rsplit_once(':').ok_or_else(invalid)?;
     let (key, value) = key.split_once('=').unwrap_or((key, ""));
     if !TAINT_EFFECTS.contains(&effect) {
-        return Err(bad());
+        return Err(invalid());
     }
     Ok((key.to_owned(), value.to_owned(), effect.to_owned()))
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, complain};
+use trireme_service::{Harness, report_startup_error};
 
 use crate::{Config, Flags};
 
@@ -10,11 +10,11 @@ use crate::{Config, Flags};
 pub fn main() -> ExitCode {
     let flags: Flags = match trireme_service::parse() {
         Ok(flags) => flags,
-        Err(error) => return complain("kubelet", &error.into()),
+        Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let config = match Config::resolve(&flags) {
         Ok(config) => config,
-        Err(error) => return complain("kubelet", &error.into()),
+        Err(error) => return report_startup_error("kubelet", &error.into()),
     };
     let harness = Harness::new("kubelet", flags.common).instance(config.node_name.clone());
     harness.run(|context| async move { Ok(crate::run(context, config).await?) })

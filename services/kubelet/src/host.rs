@@ -6,7 +6,7 @@ use crate::cgroup::Cgroups;
 use crate::config::Config;
 use crate::cri::Cri;
 use crate::pod::dns::Resolver;
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use crate::pod::images::Puller;
 use crate::pod::report::Reporter;
 use crate::pressure::Pressure;
@@ -35,8 +35,8 @@ pub struct Machine {
 
 impl Machine {
     /// The values of the downward API for a Pod with these addresses.
-    pub fn surroundings(&self, pod_ips: &[String]) -> Surroundings {
-        Surroundings {
+    pub fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
+        DownwardValues {
             node_ips: self.ips.clone(),
             pod_ips: pod_ips.to_vec(),
             node_milli_cpu: self.allocatable.milli_cpu,
@@ -113,8 +113,8 @@ pub struct Host {
 
 impl Host {
     /// The node's properties that admission checks.
-    pub fn place(&self) -> admission::Place<'_> {
-        admission::Place {
+    pub fn capabilities(&self) -> admission::NodeCapabilities<'_> {
+        admission::NodeCapabilities {
             allocatable: &self.machine.allocatable,
             sysctls: &self.sysctls,
             apparmor: self.apparmor,
@@ -134,13 +134,37 @@ impl Host {
     }
 
     /// The values of the downward API for a Pod with these addresses.
-    pub fn surroundings(&self, pod_ips: &[String]) -> Surroundings {
-        self.machine.surroundings(pod_ips)
+    pub fn downward_values(&self, pod_ips: &[String]) -> DownwardValues {
+        self.machine.downward_values(pod_ips)
     }
 }
 
 impl std::fmt::Debug for Host {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Host").field("machine", &self.machine).finish_non_exhaustive()
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Machine {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `downward_values`")]
+    pub fn surroundings(&self, pod_ips: &[String]) -> DownwardValues {
+        self.downward_values(pod_ips)
+    }
+}
+
+impl Host {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `capabilities`")]
+    pub fn place(&self) -> admission::NodeCapabilities<'_> {
+        self.capabilities()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `downward_values`")]
+    pub fn surroundings(&self, pod_ips: &[String]) -> DownwardValues {
+        self.downward_values(pod_ips)
     }
 }

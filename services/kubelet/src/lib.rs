@@ -13,7 +13,7 @@
 //!   when the kubelet restarts and are adopted by their labels.
 //! - While the API server is unavailable, Pods keep running and are probed and restarted. Only the latest status of
 //!   each is written afterwards.
-//! - A Pod is deleted from the API only after everything of it has been removed from the node.
+//! - A Pod is deleted from the API only after all its resources have been removed from the node.
 //! - Without a kubeconfig the kubelet is standalone and runs only static Pods.
 
 pub mod admission;
@@ -72,7 +72,7 @@ use volumes::{VolumeManager, VolumeRoot};
 /// How long to wait for a runtime that starts together with the kubelet.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Runs the kubelet until shutdown. Pods keep running after it.
+/// Runs the kubelet until shutdown. Pods keep running afterwards.
 pub async fn run(context: Context, mut config: Config) -> Result<()> {
     node_setup::check_machine(&config)?;
     node_setup::configure_process(&config);
@@ -83,7 +83,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
         "connected to the container runtime"
     );
     let volumes = VolumeRoot::open(&config.root_dir)?;
-    volumes::make_closed(&config.pod_log_dir)?;
+    volumes::create_private_dir(&config.pod_log_dir)?;
     if let Some(links) = config.container_log_links.clone()
         && let Err(error) = tokio::task::spawn_blocking(move || pod::runtime::container_files::sweep(&links)).await
     {
@@ -91,17 +91,17 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     }
 
     let tasks = Tasks::from(context.tasks.clone());
-    let Some(joined) = context.shutdown.run_until_cancelled(certificates::bootstrap(&config)).await else {
+    let Some(bootstrapped) = context.shutdown.run_until_cancelled(certificates::bootstrap(&config)).await else {
         return Ok(());
     };
-    joined?;
+    bootstrapped?;
     let client = connect(&config)?;
     let api = match &client {
         Some(client) => Live::api(client, &config.node_name, &tasks),
         None => Standalone::api(),
     };
     node_setup::report_warnings(&config, &*api.events);
-    let driver = driver(&config, &cri).await;
+    let driver = resolve_cgroup_driver(&config, &cri).await;
     config.cgroup_driver = Some(driver);
     let machine = node::discover(&config)?;
     certificates::start_rotation(&mut config, &machine.ips, client.as_ref(), &tasks)?;
@@ -109,7 +109,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let (network_tx, network) = watch::channel(node::runtime::Condition::default().network);
     let (runtime_tx, runtime) = watch::channel(node::runtime::Condition::default());
     // Admission needs the features at once, also for Pods that are already running. `node::runtime` refreshes them.
-    let features = node::runtime::features(&status_of(&cri).await);
+    let features = node::runtime::features(&runtime_status(&cri).await);
     let (features_tx, features) = watch::channel(features);
     let kernel = std::fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
     let (relist_tx, last_relist) = watch::channel(None);
@@ -160,7 +160,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let spawn = |name: &'static str, task: futures::future::BoxFuture<'static, ()>| {
         context.tasks.spawn_until_shutdown(name, OnPanic::Shutdown, task);
     };
-    spawn("runtime status", Box::pin(node::runtime::ask(cri.clone(), runtime_tx, network_tx, features_tx)));
+    spawn("runtime status", Box::pin(node::runtime::poll_status(cri.clone(), runtime_tx, network_tx, features_tx)));
     spawn("node allocatable", Box::pin(node_setup::enforce_allocatable(host.clone())));
     let pods = start_pods(&context, &host, client, &tasks, (runtime.clone(), relist_tx), (changed, changes));
     let collector = gc::GarbageCollector::start(host.clone(), pods.clone());
@@ -172,7 +172,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
     let healthz = actix_web::rt::spawn(server::healthz::serve(host.config.healthz.0, host.config.healthz.1));
     register(&context, &host, &api, port, runtime, last_relist);
     // There is no default address, since several kubelets may share a machine.
-    context.serve_pages("", None).await.map_err(|error| Error::Config(error.to_string()))?;
+    context.serve_endpoints("", None).await.map_err(|error| Error::Config(error.to_string()))?;
 
     context.shutdown.cancelled().await;
     eviction.stop();
@@ -186,7 +186,7 @@ pub async fn run(context: Context, mut config: Config) -> Result<()> {
 }
 
 /// The runtime's status, or an empty one if it does not respond within a few attempts.
-async fn status_of(cri: &Cri) -> trireme_proto::runtime::v1::StatusResponse {
+async fn runtime_status(cri: &Cri) -> trireme_proto::runtime::v1::StatusResponse {
     for _ in 0..3 {
         match cri.status().await {
             Ok(response) => return response,
@@ -207,15 +207,15 @@ fn connect(config: &Config) -> Result<Option<Client>> {
 }
 
 /// The runtime's cgroup driver if it reports one, else the configured one, else cgroupfs.
-async fn driver(config: &Config, cri: &Cri) -> Driver {
-    let of_runtime = cri.cgroup_driver().await.map(|driver| match driver {
+async fn resolve_cgroup_driver(config: &Config, cri: &Cri) -> Driver {
+    let reported = cri.cgroup_driver().await.map(|driver| match driver {
         CgroupDriver::Systemd => Driver::Systemd,
         CgroupDriver::Cgroupfs => Driver::Cgroupfs,
     });
-    if let Some((runtime, configured)) = of_runtime.zip(config.cgroup_driver).filter(|(one, other)| one != other) {
+    if let Some((runtime, configured)) = reported.zip(config.cgroup_driver).filter(|(a, b)| a != b) {
         tracing::info!(?runtime, ?configured, "using the runtime's cgroup driver instead of the configured one");
     }
-    of_runtime.or(config.cgroup_driver).unwrap_or(Driver::Cgroupfs)
+    reported.or(config.cgroup_driver).unwrap_or(Driver::Cgroupfs)
 }
 
 fn start_volume_manager(
@@ -230,7 +230,7 @@ fn start_volume_manager(
         root: root.clone(),
         local_path_dir: config.local_path_dir.clone(),
         csi,
-        downward_values: machine.surroundings(&[]),
+        downward_values: machine.downward_values(&[]),
         objects: api.objects.clone(),
         events: api.events.clone(),
         // If the queue is full, the worker's own retry finds the volume.
@@ -253,18 +253,18 @@ fn start_pods(
         context.tasks.spawn_until_shutdown(name, OnPanic::Shutdown, task);
     };
     if let Some(client) = client {
-        let follow =
+        let source =
             sources::api::follow(client, config.node_name.clone(), tasks.clone(), pods.clone(), starts.clone());
-        spawn("pods of the API server", Box::pin(follow));
+        spawn("pods of the API server", Box::pin(source));
     }
     if let Some(manifests) = config.manifests.clone() {
-        let follow = sources::file::follow(manifests, config.node_name.clone(), pods.clone(), starts);
-        spawn("static pods", Box::pin(follow));
+        let source = sources::file::follow(manifests, config.node_name.clone(), pods.clone(), starts);
+        spawn("static pods", Box::pin(source));
     }
     spawn("relist", Box::pin(pleg::relist(host.cri.clone(), changed.clone(), relist_tx)));
     spawn("container events", Box::pin(pleg::listen(host.cri.clone(), changed, runtime)));
     let rotation =
-        log_rotation::keep(host.cri.clone(), config.log_max_bytes, config.log_max_files, config.log_rotation_period);
+        log_rotation::run(host.cri.clone(), config.log_max_bytes, config.log_max_files, config.log_rotation_period);
     spawn("log rotation", Box::pin(rotation));
     let manager = pods.clone();
     spawn(
@@ -290,14 +290,14 @@ fn register(
     last_relist: pleg::LastRelist,
 ) {
     let ready = context.health.flag("runtime", Scope::Ready);
-    let mut watched = runtime.clone();
+    let mut condition = runtime.clone();
     context.tasks.spawn_until_shutdown("readiness", OnPanic::Log, async move {
         loop {
-            match watched.borrow_and_update().runtime.clone() {
+            match condition.borrow_and_update().runtime.clone() {
                 Ok(()) => ready.pass(),
                 Err(reason) => ready.fail(reason),
             }
-            if watched.changed().await.is_err() {
+            if condition.changed().await.is_err() {
                 return;
             }
         }
@@ -315,6 +315,6 @@ fn register(
         events: api.events.clone(),
     };
     context.tasks.spawn_until_shutdown("node status", OnPanic::Shutdown, registration.run());
-    let lease = node::lease::keep(nodes, host.config.node_name.clone(), host.config.lease_seconds);
+    let lease = node::lease::run(nodes, host.config.node_name.clone(), host.config.lease_seconds);
     context.tasks.spawn_until_shutdown("node lease", OnPanic::Shutdown, lease);
 }

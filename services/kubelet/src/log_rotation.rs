@@ -8,7 +8,7 @@ use std::time::Duration;
 use trireme_proto::runtime::v1 as pb;
 
 /// Periodically rotates the oversized logs of running containers.
-pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize, period: Duration) {
+pub(crate) async fn run(cri: Cri, max_bytes: u64, max_files: usize, period: Duration) {
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
@@ -18,8 +18,8 @@ pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize, period: Dur
         {
             let Ok(Some(status)) = cri.container_status(&container.id).await else { continue };
             let path = Path::new(&status.log_path);
-            let long = std::fs::metadata(path).is_ok_and(|meta| meta.len() > max_bytes);
-            if !long || status.log_path.is_empty() {
+            let is_oversized = std::fs::metadata(path).is_ok_and(|meta| meta.len() > max_bytes);
+            if !is_oversized || status.log_path.is_empty() {
                 continue;
             }
             if let Err(error) = rotate(&cri, &container.id, path, max_files).await {
@@ -31,26 +31,26 @@ pub(crate) async fn keep(cri: Cri, max_bytes: u64, max_files: usize, period: Dur
 
 async fn rotate(cri: &Cri, id: &str, path: &Path, max_files: usize) -> Result<()> {
     // The active log counts towards `max_files`.
-    let mut old = set_aside(path);
+    let mut old = rotated_files(path);
     old.sort();
     let surplus = (old.len() + 2).saturating_sub(max_files);
     for file in old.iter().take(surplus) {
         std::fs::remove_file(file).map_err(|error| Error::io("remove", file, error))?;
     }
-    let mut aside = path.as_os_str().to_owned();
-    aside.push(Timestamp::now().strftime(".%Y%m%d-%H%M%S").to_string());
-    let aside = PathBuf::from(aside);
-    std::fs::rename(path, &aside).map_err(|error| Error::io("move", path, error))?;
+    let mut rotated = path.as_os_str().to_owned();
+    rotated.push(Timestamp::now().strftime(".%Y%m%d-%H%M%S").to_string());
+    let rotated = PathBuf::from(rotated);
+    std::fs::rename(path, &rotated).map_err(|error| Error::io("move", path, error))?;
     if let Err(error) = cri.reopen_container_log(id).await {
         // The runtime is still writing to the old file, so its name is restored.
-        std::fs::rename(&aside, path).map_err(|error| Error::io("move back", path, error))?;
+        std::fs::rename(&rotated, path).map_err(|error| Error::io("move back", path, error))?;
         return Err(error);
     }
     Ok(())
 }
 
 /// The rotated files of a log.
-pub(crate) fn set_aside(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn rotated_files(path: &Path) -> Vec<PathBuf> {
     let (Some(dir), Some(name)) = (path.parent(), path.file_name().and_then(|name| name.to_str())) else {
         return Vec::new();
     };

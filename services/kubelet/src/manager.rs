@@ -10,7 +10,7 @@ use crate::host::Host;
 use crate::mirror::{self, Mirrors, key};
 use crate::pod::desired::{Desired, Eviction};
 use crate::pod::qos::{self, Class};
-use crate::pod::worker::{self, Wake, Worker};
+use crate::pod::worker::{self, SyncRequest, Worker};
 use crate::pod::{resources, view};
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, WrapFuture as _};
 use k8s_openapi::api::core::v1::{Node, Pod, PodSpec};
@@ -23,9 +23,9 @@ use trireme_service::actor::{self, Address, Limits};
 use trireme_telemetry::Cause;
 
 /// How often the manager looks for orphans and retries resizes.
-const HOUSEKEEPING: Duration = Duration::from_secs(2);
+const HOUSEKEEPING_INTERVAL: Duration = Duration::from_secs(2);
 /// If a terminated Pod is still in the API after this time, its deletion is retried.
-const LINGER: Duration = Duration::from_secs(30);
+const DELETE_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// From the API server.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ pub enum FromApi {
         /// The trace context of the change.
         cause: Cause,
     },
-    /// A Pod is gone.
+    /// A Pod was deleted.
     Gone {
         /// Its last state.
         pod: Arc<Pod>,
@@ -81,7 +81,7 @@ pub(crate) struct Evict {
 /// Lists the desired state of every Pod. The response is `None` until all sources have been read.
 pub(crate) struct ListPods;
 
-/// A worker has removed everything of the Pod with this UID.
+/// A worker has removed all resources of the Pod with this UID.
 struct Terminated(String);
 
 /// The Node object that new Pods are admitted against, unless it could not be read.
@@ -106,23 +106,23 @@ struct Entry {
     resized: Option<Arc<Pod>>,
 }
 
-/// The actor.
+/// The Pod manager actor.
 pub struct Manager {
     host: Arc<Host>,
-    own: watch::Receiver<Option<Address<Manager>>>,
+    self_address: watch::Receiver<Option<Address<Manager>>>,
     starts: watch::Sender<u64>,
     entries: HashMap<String, Entry>,
     node: Option<Arc<Node>>,
     mirrors: Mirrors,
-    mirroring: mirror::MirrorManager,
+    mirror_manager: mirror::MirrorManager,
     api_ready: bool,
     files_ready: bool,
     /// The runtime is being searched for orphans.
-    searching: bool,
+    listing_orphans: bool,
     /// The UIDs whose directories and cgroups are being removed.
-    swept: HashSet<String>,
+    sweeping: HashSet<String>,
     /// Pods that wait for the sweep of their UID to finish.
-    held: Vec<(Arc<Pod>, Cause)>,
+    deferred: Vec<(Arc<Pod>, Cause)>,
     /// The CPU request last applied to the cgroup of the Burstable class.
     burstable_milli_cpu: Option<i64>,
 }
@@ -134,27 +134,27 @@ pub type StartCount = watch::Receiver<u64>;
 #[deprecated(note = "renamed to `StartCount`")]
 pub type Births = StartCount;
 
-/// Starts the manager. `waits_for` specifies which sources exist: (the API server, manifests).
-pub fn start(host: Arc<Host>, waits_for: (bool, bool)) -> (Address<Manager>, StartCount) {
-    let (publish, own) = watch::channel(None);
+/// Starts the manager. `sources` specifies which sources exist: (the API server, manifests).
+pub fn start(host: Arc<Host>, sources: (bool, bool)) -> (Address<Manager>, StartCount) {
+    let (address_tx, self_address) = watch::channel(None);
     let (starts, starts_rx) = watch::channel(0);
-    let make = move || Manager {
+    let create = move || Manager {
         host: host.clone(),
-        own: own.clone(),
+        self_address: self_address.clone(),
         starts: starts.clone(),
         entries: HashMap::new(),
         node: None,
         mirrors: Mirrors::new(),
-        mirroring: mirror::MirrorManager::new(&host.api, &host.config.node_name),
-        api_ready: !waits_for.0,
-        files_ready: !waits_for.1,
-        searching: false,
-        swept: HashSet::new(),
-        held: Vec::new(),
+        mirror_manager: mirror::MirrorManager::new(&host.api, &host.config.node_name),
+        api_ready: !sources.0,
+        files_ready: !sources.1,
+        listing_orphans: false,
+        sweeping: HashSet::new(),
+        deferred: Vec::new(),
         burstable_milli_cpu: None,
     };
-    let address = actor::spawn("pods", make, Limits { mailbox: 1024, ..Limits::default() });
-    publish.send_replace(Some(address.clone()));
+    let address = actor::spawn("pods", create, Limits { mailbox: 1024, ..Limits::default() });
+    address_tx.send_replace(Some(address.clone()));
     (address, starts_rx)
 }
 
@@ -163,7 +163,7 @@ impl Actor for Manager {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         self.starts.send_modify(|count| *count += 1);
-        ctx.run_interval(HOUSEKEEPING, |manager, ctx| manager.housekeeping(ctx));
+        ctx.run_interval(HOUSEKEEPING_INTERVAL, |manager, ctx| manager.housekeeping(ctx));
     }
 }
 
@@ -172,14 +172,14 @@ impl Handler<FromApi> for Manager {
 
     fn handle(&mut self, message: FromApi, ctx: &mut Self::Context) {
         match message {
-            FromApi::Pod { pod, .. } if view::is_mirror(&pod) => self.mirrored(pod, true, ctx),
-            FromApi::Gone { pod, .. } if view::is_mirror(&pod) => self.mirrored(pod, false, ctx),
+            FromApi::Pod { pod, .. } if view::is_mirror(&pod) => self.on_mirror_changed(pod, true, ctx),
+            FromApi::Gone { pod, .. } if view::is_mirror(&pod) => self.on_mirror_changed(pod, false, ctx),
             FromApi::Pod { pod, cause } => self.upsert(pod, cause),
             FromApi::Gone { pod, cause } => self.forget(view::uid(&pod), cause),
             FromApi::Synced(pods) => {
                 for pod in pods {
                     if view::is_mirror(&pod) {
-                        self.mirrored(pod, true, ctx);
+                        self.on_mirror_changed(pod, true, ctx);
                     } else if !self.entries.contains_key(view::uid(&pod)) {
                         self.upsert(pod, Cause::default());
                     }
@@ -202,22 +202,22 @@ impl Handler<FromFiles> for Manager {
     type Result = ();
 
     fn handle(&mut self, FromFiles(pods): FromFiles, ctx: &mut Self::Context) {
-        let wanted: HashSet<String> = pods.iter().map(|pod| view::uid(pod).to_owned()).collect();
+        let desired_uids: HashSet<String> = pods.iter().map(|pod| view::uid(pod).to_owned()).collect();
         let is_static = |entry: &Entry| view::is_static(&entry.desired.borrow().pod);
-        let gone: Vec<String> = self
+        let removed_uids: Vec<String> = self
             .entries
             .iter()
-            .filter(|(uid, entry)| is_static(entry) && !wanted.contains(*uid))
+            .filter(|(uid, entry)| is_static(entry) && !desired_uids.contains(*uid))
             .map(|(uid, _)| uid.clone())
             .collect();
-        for uid in gone {
+        for uid in removed_uids {
             self.forget(&uid, Cause::default());
         }
         for pod in pods {
             self.upsert(pod, Cause::default());
         }
         self.files_ready = true;
-        self.mirror(ctx);
+        self.sync_mirrors(ctx);
     }
 }
 
@@ -227,7 +227,7 @@ impl Handler<FromRuntime> for Manager {
     fn handle(&mut self, FromRuntime(changed): FromRuntime, _: &mut Self::Context) {
         for uid in changed {
             if let Some(entry) = self.entries.get(&uid) {
-                entry.wake();
+                entry.trigger_sync();
             }
         }
     }
@@ -239,7 +239,7 @@ impl Handler<Evict> for Manager {
     fn handle(&mut self, Evict { uid, eviction }: Evict, _: &mut Self::Context) {
         if let Some(entry) = self.entries.get(&uid) {
             entry.desired.send_modify(|desired| desired.evicted = desired.evicted.take().or(Some(eviction)));
-            entry.wake();
+            entry.trigger_sync();
         }
     }
 }
@@ -261,7 +261,7 @@ impl Handler<Query> for Manager {
             Query::All => all.collect(),
             Query::Find { namespace, name, uid } => all
                 .filter(|pod| view::namespace(pod) == namespace && view::name(pod) == name)
-                .filter(|pod| uid.as_deref().is_none_or(|uid| view::uid(pod) == uid || self.mirrors(pod, uid)))
+                .filter(|pod| uid.as_deref().is_none_or(|uid| view::uid(pod) == uid || self.has_mirror_uid(pod, uid)))
                 .collect(),
         })
     }
@@ -278,7 +278,7 @@ impl Handler<Terminated> for Manager {
             if let Some(pod) = readded {
                 self.upsert(pod, Cause::default());
             }
-            self.mirror(ctx);
+            self.sync_mirrors(ctx);
         } else {
             entry.finished = Some(Instant::now());
         }
@@ -289,7 +289,7 @@ impl Handler<Orphans> for Manager {
     type Result = ();
 
     fn handle(&mut self, Orphans(pods): Orphans, ctx: &mut Self::Context) {
-        self.searching = false;
+        self.listing_orphans = false;
         for (uid, pod) in pods {
             if !self.entries.contains_key(&uid) {
                 tracing::info!(pod = view::formatted(&pod), "stopping an orphaned Pod");
@@ -301,14 +301,14 @@ impl Handler<Orphans> for Manager {
 }
 
 impl Entry {
-    fn wake(&self) {
-        // A full mailbox holds a wake already, and a restarted worker syncs first.
-        let _ = self.worker.try_send(Wake);
+    fn trigger_sync(&self) {
+        // A full mailbox already holds a sync trigger, and a restarted worker syncs first.
+        let _ = self.worker.try_send(SyncRequest);
     }
 }
 
 impl Manager {
-    fn mirrors(&self, pod: &Pod, uid: &str) -> bool {
+    fn has_mirror_uid(&self, pod: &Pod, uid: &str) -> bool {
         self.mirrors.get(&key(pod)).is_some_and(|mirror| view::uid(mirror) == uid)
     }
 
@@ -324,18 +324,18 @@ impl Manager {
     /// Removes the directories and cgroups of unknown Pods. They are listed here, so that none of a Pod that arrives
     /// later is among them, and removed in the background.
     fn sweep(&mut self, ctx: &mut Context<Self>) {
-        if !self.swept.is_empty() {
+        if !self.sweeping.is_empty() {
             return;
         }
         let is_known = |uid: &str| self.entries.contains_key(uid);
         let directories: Vec<String> = self.host.volumes.pods().into_iter().filter(|uid| !is_known(uid)).collect();
         let orphans = self.host.cgroups.orphans(is_known);
-        self.swept = directories.iter().cloned().chain(orphans.keys().cloned()).collect();
-        if self.swept.is_empty() {
+        self.sweeping = directories.iter().cloned().chain(orphans.keys().cloned()).collect();
+        if self.sweeping.is_empty() {
             return;
         }
         let host = self.host.clone();
-        let removed = async move {
+        let removal = async move {
             for uid in directories {
                 if let Err(error) = host.volume_manager.tear_down(&uid).await {
                     tracing::info!(%error, uid, "failed to remove the directory of an orphaned Pod");
@@ -350,26 +350,26 @@ impl Manager {
             };
             tokio::task::spawn_blocking(remove_cgroups).await
         };
-        ctx.spawn(removed.into_actor(self).map(|outcome, manager, _| {
+        ctx.spawn(removal.into_actor(self).map(|outcome, manager, _| {
             if let Err(error) = outcome {
                 tracing::error!(%error, "failed to clean up after orphaned Pods");
             }
-            manager.swept.clear();
-            for (pod, cause) in std::mem::take(&mut manager.held) {
+            manager.sweeping.clear();
+            for (pod, cause) in std::mem::take(&mut manager.deferred) {
                 manager.upsert(pod, cause);
             }
         }));
     }
 
     /// Creates and deletes mirror Pods to match the static Pods.
-    fn mirror(&mut self, ctx: &mut Context<Self>) {
+    fn sync_mirrors(&mut self, ctx: &mut Context<Self>) {
         if !(self.api_ready && self.files_ready) {
             return;
         }
-        for work in self.mirroring.look(&self.static_pods(), &self.mirrors) {
+        for work in self.mirror_manager.plan(&self.static_pods(), &self.mirrors) {
             ctx.spawn(work.into_actor(self).map(|key, manager, ctx| {
-                if manager.mirroring.done(&key) {
-                    manager.mirror(ctx);
+                if manager.mirror_manager.done(&key) {
+                    manager.sync_mirrors(ctx);
                 }
             }));
         }
@@ -377,10 +377,10 @@ impl Manager {
 
     fn upsert(&mut self, pod: Arc<Pod>, cause: Cause) {
         let uid = view::uid(&pod).to_owned();
-        if self.swept.contains(&uid) {
+        if self.sweeping.contains(&uid) {
             // A static Pod that is added again has the same UID as before.
-            self.held.retain(|(held, _)| view::uid(held) != uid);
-            self.held.push((pod, cause));
+            self.deferred.retain(|(deferred, _)| view::uid(deferred) != uid);
+            self.deferred.push((pod, cause));
             return;
         }
         if let Some(entry) = self.entries.get_mut(&uid) {
@@ -404,7 +404,7 @@ impl Manager {
         let pressure = *self.host.pressure.borrow();
         let rejected = pressure
             .rejection(&pod)
-            .or_else(|| admission::verdict(&pod, &others, self.host.place()))
+            .or_else(|| admission::check_pod(&pod, &others, self.host.capabilities()))
             .or_else(|| admission::node::check(&pod, &others, self.node.as_ref()?));
         self.start_worker(Desired { rejected, mirror, ..Desired::new(pod, cause) });
         if let Some(entry) = self.entries.get_mut(&uid) {
@@ -421,26 +421,26 @@ impl Manager {
 
     /// Gives a Pod's new version to its worker: with its new resources if they fit, otherwise with the old ones.
     /// A retry has no `cause`.
-    fn allocate(&mut self, wanted: Arc<Pod>, cause: Option<Cause>) {
-        let others = self.admitted_except(view::uid(&wanted));
-        let Some(entry) = self.entries.get_mut(view::uid(&wanted)) else { return };
+    fn allocate(&mut self, updated: Arc<Pod>, cause: Option<Cause>) {
+        let others = self.admitted_except(view::uid(&updated));
+        let Some(entry) = self.entries.get_mut(view::uid(&updated)) else { return };
         let before = entry.desired.borrow().clone();
-        let pending = resize::admit(&wanted, &before.pod, &others, &self.host.machine.allocatable).err();
+        let pending = resize::admit(&updated, &before.pod, &others, &self.host.machine.allocatable).err();
         if cause.is_none() && pending.is_some() && pending == before.resize_pending {
             return;
         }
         if let Some(pending) = pending.as_ref().filter(|_| pending != before.resize_pending) {
             let reason = if pending.reason == "Deferred" { "ResizeDeferred" } else { "ResizeInfeasible" };
-            self.host.api.events.pod(&wanted, None, true, reason, pending.message.clone());
+            self.host.api.events.pod(&updated, None, true, reason, pending.message.clone());
         }
-        entry.resized = pending.is_some().then(|| wanted.clone());
+        entry.resized = pending.is_some().then(|| updated.clone());
         entry.desired.send_modify(|desired| {
             desired.pod =
-                if pending.is_some() { Arc::new(resize::with_resources_of(&wanted, &before.pod)) } else { wanted };
+                if pending.is_some() { Arc::new(resize::with_resources_of(&updated, &before.pod)) } else { updated };
             desired.resize_pending = pending;
             desired.cause = cause.unwrap_or(before.cause);
         });
-        entry.wake();
+        entry.trigger_sync();
     }
 
     fn retry_resizes(&mut self) {
@@ -452,9 +452,9 @@ impl Manager {
         let uid = view::uid(&desired.pod).to_owned();
         let name = format!("{}/{}", view::namespace(&desired.pod), view::name(&desired.pod));
         let (sender, receiver) = watch::channel(desired);
-        let (own, id) = (self.own.clone(), uid.clone());
+        let (self_address, id) = (self.self_address.clone(), uid.clone());
         let on_terminated = Arc::new(move || {
-            let manager = own.borrow().clone();
+            let manager = self_address.borrow().clone();
             let id = id.clone();
             actix::spawn(async move {
                 if let Some(manager) = manager
@@ -469,7 +469,7 @@ impl Manager {
     }
 
     fn forget(&mut self, uid: &str, cause: Cause) {
-        self.held.retain(|(held, _)| view::uid(held) != uid);
+        self.deferred.retain(|(deferred, _)| view::uid(deferred) != uid);
         let Some(entry) = self.entries.get_mut(uid) else { return };
         entry.readded = None;
         if entry.finished.is_some() {
@@ -480,18 +480,18 @@ impl Manager {
             desired.gone = true;
             desired.cause = cause;
         });
-        entry.wake();
+        entry.trigger_sync();
     }
 
     /// A mirror Pod was added, changed or deleted.
-    fn mirrored(&mut self, mirror: Arc<Pod>, present: bool, ctx: &mut Context<Self>) {
+    fn on_mirror_changed(&mut self, mirror: Arc<Pod>, present: bool, ctx: &mut Context<Self>) {
         let name = key(&mirror);
-        let known = match present {
+        let previous = match present {
             true => self.mirrors.insert(name.clone(), mirror),
             false => self.mirrors.remove(&name),
         };
-        let now = self.mirrors.get(&name).cloned();
-        if known.as_deref() == now.as_deref() {
+        let current = self.mirrors.get(&name).cloned();
+        if previous.as_deref() == current.as_deref() {
             return;
         }
         for entry in self.entries.values() {
@@ -500,15 +500,15 @@ impl Manager {
                 view::is_static(&desired.pod) && key(&desired.pod) == name
             };
             if matches {
-                entry.desired.send_modify(|desired| desired.mirror = now.clone());
-                entry.wake();
+                entry.desired.send_modify(|desired| desired.mirror = current.clone());
+                entry.trigger_sync();
             }
         }
-        self.mirror(ctx);
+        self.sync_mirrors(ctx);
     }
 
     /// Gives the cgroup of the Burstable class the weight of its Pods' CPU requests, if that has changed.
-    fn weigh_burstable(&mut self, ctx: &mut Context<Self>) {
+    fn update_burstable_weight(&mut self, ctx: &mut Context<Self>) {
         let is_burstable = |desired: &Desired| desired.is_active() && qos::class(&desired.pod) == Class::Burstable;
         let requests =
             self.all_desired().filter(is_burstable).map(|desired| resources::pod_request(&desired.pod, true));
@@ -517,8 +517,8 @@ impl Manager {
             return;
         }
         let host = self.host.clone();
-        let applied = blocking::run(move || host.cgroups.weigh_burstable(milli_cpu));
-        ctx.spawn(applied.into_actor(self).map(move |outcome, manager, _| match outcome {
+        let update = blocking::run(move || host.cgroups.set_burstable_weight(milli_cpu));
+        ctx.spawn(update.into_actor(self).map(move |outcome, manager, _| match outcome {
             Ok(()) => manager.burstable_milli_cpu = Some(milli_cpu),
             Err(error) => tracing::debug!(%error, "failed to set the CPU weight of Burstable Pods"),
         }));
@@ -528,7 +528,7 @@ impl Manager {
         let lingering: Vec<String> = self
             .entries
             .iter()
-            .filter(|(_, entry)| entry.finished.is_some_and(|since| since.elapsed() > LINGER))
+            .filter(|(_, entry)| entry.finished.is_some_and(|since| since.elapsed() > DELETE_RETRY_DELAY))
             .map(|(uid, _)| uid.clone())
             .collect();
         for uid in lingering {
@@ -537,19 +537,19 @@ impl Manager {
                 self.start_worker(desired);
             }
         }
-        self.weigh_burstable(ctx);
-        if !(self.api_ready && self.files_ready) || self.searching {
+        self.update_burstable_weight(ctx);
+        if !(self.api_ready && self.files_ready) || self.listing_orphans {
             return;
         }
         self.retry_resizes();
-        self.mirror(ctx);
-        self.searching = true;
+        self.sync_mirrors(ctx);
+        self.listing_orphans = true;
         let cri = self.host.cri.clone();
-        let listed = async move { pods_in_runtime(&cri).await };
-        ctx.spawn(listed.into_actor(self).map(|found, manager, ctx| match found {
+        let listing = async move { pods_in_runtime(&cri).await };
+        ctx.spawn(listing.into_actor(self).map(|found, manager, ctx| match found {
             Ok(pods) => ctx.notify(Orphans(pods)),
             Err(error) => {
-                manager.searching = false;
+                manager.listing_orphans = false;
                 tracing::debug!(%error, "failed to search the runtime for orphans");
             }
         }));
@@ -559,7 +559,8 @@ impl Manager {
 /// The Pods that have sandboxes or containers in the runtime, reconstructed from their labels.
 async fn pods_in_runtime(cri: &crate::cri::Cri) -> crate::error::Result<HashMap<String, Pod>> {
     let (sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
-    let labels = sandboxes.into_iter().map(|one| one.labels).chain(containers.into_iter().map(|one| one.labels));
+    let labels =
+        sandboxes.into_iter().map(|entry| entry.labels).chain(containers.into_iter().map(|entry| entry.labels));
     Ok(labels
         .filter_map(|labels| {
             let uid = labels.get(names::POD_UID)?.clone();

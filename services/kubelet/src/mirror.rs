@@ -19,15 +19,15 @@ pub type Key = (String, String);
 pub type Mirrors = BTreeMap<Key, Arc<Pod>>;
 
 /// The timeout of a request, after which it is retried.
-const LIMIT: Duration = Duration::from_secs(60);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Creates missing mirror Pods and deletes stale ones.
 pub struct MirrorManager {
     api: Option<(Arc<dyn Pods>, Arc<dyn Nodes>)>,
     node: String,
-    limit: Duration,
+    timeout: Duration,
     /// Pods with a request in flight, and whether to check them again afterwards.
-    busy: BTreeMap<Key, bool>,
+    in_flight: BTreeMap<Key, bool>,
 }
 
 /// The former name of [`MirrorManager`].
@@ -43,18 +43,18 @@ impl MirrorManager {
         Self {
             api: api.pods.clone().zip(api.nodes.clone()),
             node: node.to_owned(),
-            limit: LIMIT,
-            busy: BTreeMap::new(),
+            timeout: REQUEST_TIMEOUT,
+            in_flight: BTreeMap::new(),
         }
     }
 
     /// Plans the work. The caller runs each item to completion and passes its key to [`MirrorManager::done`].
-    pub fn look(&mut self, wanted: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
+    pub fn plan(&mut self, static_pods: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
         let Some((pods, nodes)) = self.api.clone() else { return Vec::new() };
         let mut work: Vec<Work> = Vec::new();
-        for pod in wanted {
+        for pod in static_pods {
             match mirrors.get(&key(pod)) {
-                Some(mirror) if is_of(mirror, pod) => {}
+                Some(mirror) if is_mirror_of(mirror, pod) => {}
                 Some(mirror) => work.extend(self.begin(key(pod), delete(pods.clone(), mirror.clone()))),
                 None => {
                     let create = create(pods.clone(), nodes.clone(), self.node.clone(), pod.clone());
@@ -63,7 +63,7 @@ impl MirrorManager {
             }
         }
         for (name, mirror) in mirrors {
-            if !wanted.iter().any(|pod| key(pod) == *name) {
+            if !static_pods.iter().any(|pod| key(pod) == *name) {
                 work.extend(self.begin(name.clone(), delete(pods.clone(), mirror.clone())));
             }
         }
@@ -72,18 +72,18 @@ impl MirrorManager {
 
     /// Marks an item as finished, and returns whether to check again.
     pub fn done(&mut self, key: &Key) -> bool {
-        self.busy.remove(key).unwrap_or_default()
+        self.in_flight.remove(key).unwrap_or_default()
     }
 
     fn begin(&mut self, key: Key, work: impl Future<Output = ()> + Send + 'static) -> Option<Work> {
-        if let Some(again) = self.busy.get_mut(&key) {
-            *again = true;
+        if let Some(recheck) = self.in_flight.get_mut(&key) {
+            *recheck = true;
             return None;
         }
-        self.busy.insert(key.clone(), false);
-        let limit = self.limit;
+        self.in_flight.insert(key.clone(), false);
+        let timeout = self.timeout;
         Some(Box::pin(async move {
-            if tokio::time::timeout(limit, work).await.is_err() {
+            if tokio::time::timeout(timeout, work).await.is_err() {
                 tracing::warn!(namespace = key.0, pod = key.1, "mirror Pod request timed out");
             }
             key
@@ -96,7 +96,7 @@ pub fn key(pod: &Pod) -> Key {
     (view::namespace(pod).to_owned(), view::name(pod).to_owned())
 }
 
-fn is_of(mirror: &Pod, pod: &Pod) -> bool {
+fn is_mirror_of(mirror: &Pod, pod: &Pod) -> bool {
     mirror.metadata.deletion_timestamp.is_none()
         && view::annotation(mirror, view::CONFIG_MIRROR) == view::annotation(pod, view::CONFIG_HASH)
 }
@@ -110,7 +110,7 @@ async fn create(pods: Arc<dyn Pods>, nodes: Arc<dyn Nodes>, node: String, pod: A
     }
     // The Node owns its mirror Pods, so they are deleted with it. A node may create no other Pods.
     match nodes.get(&node).await {
-        Ok(owner) => mirror.metadata.owner_references = Some(vec![owned_by(&node, owner.metadata.uid)]),
+        Ok(owner) => mirror.metadata.owner_references = Some(vec![node_owner_reference(&node, owner.metadata.uid)]),
         Err(error) => {
             tracing::debug!(%error, "the node is not registered yet");
             return;
@@ -122,7 +122,7 @@ async fn create(pods: Arc<dyn Pods>, nodes: Arc<dyn Nodes>, node: String, pod: A
     }
 }
 
-fn owned_by(node: &str, uid: Option<String>) -> OwnerReference {
+fn node_owner_reference(node: &str, uid: Option<String>) -> OwnerReference {
     OwnerReference {
         api_version: "v1".into(),
         kind: "Node".into(),
@@ -142,10 +142,20 @@ async fn delete(pods: Arc<dyn Pods>, mirror: Arc<Pod>) {
 
 impl std::fmt::Debug for MirrorManager {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Keeper").field("busy", &self.busy).finish_non_exhaustive()
+        f.debug_struct("MirrorManager").field("in_flight", &self.in_flight).finish_non_exhaustive()
     }
 }
 
 #[cfg(test)]
 #[path = "mirror_tests.rs"]
 mod tests;
+
+// === Deprecated aliases ===
+
+impl MirrorManager {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `plan`")]
+    pub fn look(&mut self, static_pods: &[Arc<Pod>], mirrors: &Mirrors) -> Vec<Work> {
+        self.plan(static_pods, mirrors)
+    }
+}

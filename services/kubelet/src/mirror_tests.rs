@@ -10,12 +10,12 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 /// A fake API server that blocks each request until the test releases a response.
-struct Hanging {
+struct BlockingServer {
     requests: AtomicUsize,
     responses: Semaphore,
 }
 
-impl Hanging {
+impl BlockingServer {
     fn new() -> Arc<Self> {
         Arc::new(Self { requests: AtomicUsize::new(0), responses: Semaphore::new(0) })
     }
@@ -31,7 +31,7 @@ impl Hanging {
 }
 
 #[async_trait]
-impl Pods for Hanging {
+impl Pods for BlockingServer {
     async fn patch_status(&self, _: &str, _: &str, _: Value) -> Result<Pod> {
         unreachable!("mirrors have no status of their own")
     }
@@ -48,7 +48,7 @@ impl Pods for Hanging {
 }
 
 #[async_trait]
-impl Nodes for Hanging {
+impl Nodes for BlockingServer {
     async fn get(&self, _: &str) -> Result<Node> {
         Ok(serde_json::from_value(json!({"metadata": {"name": "n", "uid": "u"}})).unwrap())
     }
@@ -78,7 +78,7 @@ impl Nodes for Hanging {
     }
 }
 
-fn mirror_manager(server: &Arc<Hanging>) -> MirrorManager {
+fn mirror_manager(server: &Arc<BlockingServer>) -> MirrorManager {
     MirrorManager::new(&Api { pods: Some(server.clone()), nodes: Some(server.clone()), ..Standalone::api() }, "n")
 }
 
@@ -87,7 +87,7 @@ fn pod(name: &str, annotation: &str, hash: &str) -> Arc<Pod> {
     Arc::new(serde_json::from_value(pod).unwrap())
 }
 
-fn wanted(name: &str) -> Arc<Pod> {
+fn static_pod(name: &str) -> Arc<Pod> {
     pod(name, view::CONFIG_HASH, "new")
 }
 
@@ -100,15 +100,15 @@ async fn settle() {
 
 #[tokio::test]
 async fn each_pod_has_one_request_in_flight() {
-    let server = Hanging::new();
+    let server = BlockingServer::new();
     let mut mirror_manager = mirror_manager(&server);
-    let wanted = [wanted("missing"), wanted("stale")];
+    let static_pods = [static_pod("missing"), static_pod("stale")];
     let stale = pod("stale", view::CONFIG_MIRROR, "old");
     let orphan = pod("orphan", view::CONFIG_MIRROR, "old");
     let mirrors: Mirrors = [(key(&stale), stale), (key(&orphan), orphan)].into();
     let mut running = JoinSet::new();
     for _ in 0..50 {
-        for work in mirror_manager.look(&wanted, &mirrors) {
+        for work in mirror_manager.plan(&static_pods, &mirrors) {
             running.spawn(work);
         }
         settle().await;
@@ -117,9 +117,9 @@ async fn each_pod_has_one_request_in_flight() {
 
     // After one response, only that Pod is checked again.
     server.responses.add_permits(1);
-    let over = running.join_next().await.unwrap().unwrap();
-    assert!(mirror_manager.done(&over), "it was reconciled in the meantime");
-    for work in mirror_manager.look(&wanted, &mirrors) {
+    let finished = running.join_next().await.unwrap().unwrap();
+    assert!(mirror_manager.done(&finished), "it was reconciled in the meantime");
+    for work in mirror_manager.plan(&static_pods, &mirrors) {
         running.spawn(work);
     }
     settle().await;
@@ -128,17 +128,17 @@ async fn each_pod_has_one_request_in_flight() {
 
 #[tokio::test]
 async fn a_hanging_request_times_out() {
-    let server = Hanging::new();
-    let mut mirror_manager = MirrorManager { limit: Duration::from_millis(20), ..mirror_manager(&server) };
-    let first = mirror_manager.look(&[wanted("p")], &Mirrors::new());
+    let server = BlockingServer::new();
+    let mut mirror_manager = MirrorManager { timeout: Duration::from_millis(20), ..mirror_manager(&server) };
+    let first = mirror_manager.plan(&[static_pod("p")], &Mirrors::new());
     assert_eq!(first.len(), 1);
-    let over = futures::future::join_all(first).await;
-    assert!(!mirror_manager.done(&over[0]), "no reconcile in the meantime");
-    assert_eq!(mirror_manager.look(&[wanted("p")], &Mirrors::new()).len(), 1);
+    let finished = futures::future::join_all(first).await;
+    assert!(!mirror_manager.done(&finished[0]), "no reconcile in the meantime");
+    assert_eq!(mirror_manager.plan(&[static_pod("p")], &Mirrors::new()).len(), 1);
 }
 
 #[test]
 fn a_node_without_an_api_server_mirrors_nothing() {
     let mut mirror_manager = MirrorManager::new(&Standalone::api(), "n");
-    assert!(mirror_manager.look(&[wanted("p")], &Mirrors::new()).is_empty());
+    assert!(mirror_manager.plan(&[static_pod("p")], &Mirrors::new()).is_empty());
 }

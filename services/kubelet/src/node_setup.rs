@@ -9,9 +9,9 @@ use nix::sys::resource::{Resource, setrlimit};
 use std::sync::Arc;
 use std::time::Duration;
 
-const ENFORCEMENT_RETRY: Duration = Duration::from_secs(60);
+const ENFORCEMENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Refuses a machine that the configuration rules out.
+/// Fails if the machine violates `failSwapOn` or `failCgroupV1`.
 pub(crate) fn check_machine(config: &Config) -> Result<()> {
     let has_swap = || std::fs::read_to_string("/proc/swaps").is_ok_and(|table| table.lines().count() > 1);
     if config.fail_swap_on && has_swap() {
@@ -23,7 +23,7 @@ pub(crate) fn check_machine(config: &Config) -> Result<()> {
     Ok(())
 }
 
-/// Sets the kubelet's OOM score and file limit. Both take `CAP_SYS_RESOURCE`, and the kubelet works without them.
+/// Sets the kubelet's OOM score and file limit. Both require `CAP_SYS_RESOURCE`, and the kubelet works without them.
 pub(crate) fn configure_process(config: &Config) {
     let score = config.oom_score_adj;
     if let Err(error) = std::fs::write("/proc/self/oom_score_adj", score.to_string()) {
@@ -32,7 +32,7 @@ pub(crate) fn configure_process(config: &Config) {
     if let Some(limit) = config.max_open_files
         && let Err(error) = setrlimit(Resource::RLIMIT_NOFILE, limit, limit)
     {
-        tracing::warn!(%error, limit, "failed to set the limit of open files");
+        tracing::warn!(%error, limit, "failed to set the open file limit");
     }
 }
 
@@ -58,6 +58,6 @@ pub(crate) async fn enforce_allocatable(host: Arc<Host>) {
         tracing::warn!(%error, "failed to limit the cgroup of all Pods");
         let message = format!("Failed to update Node Allocatable Limits: {error}");
         host.api.events.node(true, "FailedNodeAllocatableEnforcement", message);
-        tokio::time::sleep(ENFORCEMENT_RETRY).await;
+        tokio::time::sleep(ENFORCEMENT_RETRY_DELAY).await;
     }
 }

@@ -15,9 +15,9 @@ use trireme_proto::runtime::v1::ContainerEventResponse;
 /// The UIDs of Pods that changed.
 pub type Changed = BTreeSet<String>;
 
-const PERIOD: Duration = Duration::from_secs(1);
+const RELIST_INTERVAL: Duration = Duration::from_secs(1);
 /// The retry interval of a failed event stream.
-const WITHOUT_EVENTS: Duration = Duration::from_secs(60);
+const EVENT_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The time of the last successful relist.
 pub type LastRelist = watch::Receiver<Option<Instant>>;
@@ -28,16 +28,16 @@ pub type LastLook = LastRelist;
 
 /// Relists the runtime periodically.
 pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_relist: watch::Sender<Option<Instant>>) {
-    let mut known: Option<HashMap<String, (String, i32)>> = None;
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut previous: Option<HashMap<String, (String, i32)>> = None;
+    let mut ticks = tokio::time::interval(RELIST_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
         match snapshot(&cri).await {
             Ok(seen) => {
                 last_relist.send_replace(Some(Instant::now()));
-                let changes = known.as_ref().map(|known| difference(known, &seen)).unwrap_or_default();
-                known = Some(seen);
+                let changes = previous.as_ref().map(|previous| difference(previous, &seen)).unwrap_or_default();
+                previous = Some(seen);
                 if !changes.is_empty() && changed.send(changes).await.is_err() {
                     return;
                 }
@@ -50,16 +50,16 @@ pub async fn relist(cri: Cri, changed: mpsc::Sender<Changed>, last_relist: watch
 /// The Pod UID and the state of each sandbox and container, by ID.
 async fn snapshot(cri: &Cri) -> Result<HashMap<String, (String, i32)>> {
     let (sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
-    let owner = |labels: HashMap<String, String>| labels.get(names::POD_UID).cloned().unwrap_or_default();
-    let sandboxes = sandboxes.into_iter().map(|one| (one.id, (owner(one.labels), one.state)));
-    let containers = containers.into_iter().map(|one| (one.id, (owner(one.labels), one.state)));
+    let pod_uid = |labels: HashMap<String, String>| labels.get(names::POD_UID).cloned().unwrap_or_default();
+    let sandboxes = sandboxes.into_iter().map(|item| (item.id, (pod_uid(item.labels), item.state)));
+    let containers = containers.into_iter().map(|item| (item.id, (pod_uid(item.labels), item.state)));
     Ok(sandboxes.chain(containers).collect())
 }
 
 fn difference(before: &HashMap<String, (String, i32)>, now: &HashMap<String, (String, i32)>) -> Changed {
     let new = now.iter().filter(|(id, state)| before.get(*id) != Some(*state));
-    let gone = before.iter().filter(|(id, _)| !now.contains_key(*id));
-    new.chain(gone).map(|(_, (uid, _))| uid.clone()).filter(|uid| !uid.is_empty()).collect()
+    let removed = before.iter().filter(|(id, _)| !now.contains_key(*id));
+    new.chain(removed).map(|(_, (uid, _))| uid.clone()).filter(|uid| !uid.is_empty()).collect()
 }
 
 /// A runtime that may have an event stream.
@@ -78,7 +78,7 @@ pub use EventSource as Teller;
 #[async_trait]
 impl EventSource for Cri {
     async fn may_tell(&self) -> Result<bool> {
-        Ok(self.version().await?.may_tell_events())
+        Ok(self.version().await?.may_support_events())
     }
 
     async fn events(&self) -> Result<BoxStream<'static, Result<ContainerEventResponse>>> {
@@ -96,27 +96,27 @@ pub async fn listen(
     mut condition: watch::Receiver<Condition>,
 ) {
     loop {
-        if condition.wait_for(|now| now.runtime.is_ok()).await.is_err() {
+        if condition.wait_for(|current| current.runtime.is_ok()).await.is_err() {
             return;
         }
         match forward_events(&runtime, &changed).await {
             Ok(()) if changed.is_closed() => return,
-            Ok(()) => tokio::time::sleep(PERIOD).await,
+            Ok(()) => tokio::time::sleep(RELIST_INTERVAL).await,
             Err(Error::Cri { status, .. }) if status.code() == Code::Unimplemented => {
                 tracing::debug!("runtime has no container events; relisting every second");
-                if condition.wait_for(|now| now.runtime.is_err()).await.is_err() {
+                if condition.wait_for(|current| current.runtime.is_err()).await.is_err() {
                     return;
                 }
             }
             Err(error) => {
                 tracing::debug!(%error, "failed to watch container events; relisting every second");
-                tokio::time::sleep(WITHOUT_EVENTS).await;
+                tokio::time::sleep(EVENT_RETRY_DELAY).await;
             }
         }
     }
 }
 
-/// Forwards events until the stream ends, which is no error, or the receiver is dropped.
+/// Forwards events until the stream ends, which is not an error, or the receiver is dropped.
 async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<Changed>) -> Result<()> {
     if !runtime.may_tell().await? {
         let status = Box::new(Status::unimplemented("the runtime is too old to support events"));
@@ -129,8 +129,8 @@ async fn forward_events(runtime: &impl EventSource, changed: &mpsc::Sender<Chang
             Err(Error::Cri { status, .. }) if status.code() != Code::Unimplemented => return Ok(()),
             Err(error) => return Err(error),
         };
-        let of_sandbox = event.pod_sandbox_status.and_then(|status| status.metadata).map(|meta| meta.uid);
-        if let Some(uid) = of_sandbox.filter(|uid| !uid.is_empty())
+        let pod_uid = event.pod_sandbox_status.and_then(|status| status.metadata).map(|meta| meta.uid);
+        if let Some(uid) = pod_uid.filter(|uid| !uid.is_empty())
             && changed.send(Changed::from([uid])).await.is_err()
         {
             break;
@@ -174,28 +174,28 @@ mod tests {
 
     /// The calls that the runtime receives at startup and after an outage.
     async fn calls(old: bool, count: usize) -> Vec<&'static str> {
-        let up = Condition { runtime: Ok(()), network: Ok(()) };
+        let healthy = Condition { runtime: Ok(()), network: Ok(()) };
         let (condition_tx, condition) = watch::channel(Condition::default());
         let (changed, _changes) = mpsc::channel(1);
         let (calls, mut calls_rx) = mpsc::unbounded_channel();
         let task = tokio::spawn(listen(NoEvents { old, calls }, changed, condition));
-        let mut all = Vec::new();
-        let both = async {
-            condition_tx.send_replace(up.clone());
-            while all.len() < count {
-                all.push(calls_rx.recv().await.unwrap());
+        let mut received = Vec::new();
+        let scenario = async {
+            condition_tx.send_replace(healthy.clone());
+            while received.len() < count {
+                received.push(calls_rx.recv().await.unwrap());
             }
-            while all.len() < 2 * count {
+            while received.len() < 2 * count {
                 condition_tx.send_replace(Condition::default());
                 tokio::task::yield_now().await;
-                condition_tx.send_replace(up.clone());
+                condition_tx.send_replace(healthy.clone());
                 tokio::task::yield_now().await;
-                all.extend(calls_rx.try_recv());
+                received.extend(calls_rx.try_recv());
             }
         };
-        tokio::time::timeout(Duration::from_secs(20), both).await.unwrap();
+        tokio::time::timeout(Duration::from_secs(20), scenario).await.unwrap();
         task.abort();
-        all
+        received
     }
 
     /// containerd logs an error for each unsupported event request.

@@ -107,7 +107,7 @@ impl Amount {
         Some(Self::PartsPerMillion((percent * 10_000.0).round() as u64))
     }
 
-    pub(crate) fn of(&self, capacity: u64) -> u64 {
+    pub(crate) fn resolve(&self, capacity: u64) -> u64 {
         match self {
             Self::Absolute(quantity) => quantity.value().unsigned_abs(),
             Self::PartsPerMillion(parts) => {
@@ -118,7 +118,7 @@ impl Amount {
     }
 
     /// As upstream, both 0% and 100% turn a threshold off.
-    fn disables(&self) -> bool {
+    fn is_disabled(&self) -> bool {
         matches!(self, Self::PartsPerMillion(0 | Self::MILLION))
     }
 }
@@ -132,7 +132,7 @@ impl fmt::Display for Amount {
     }
 }
 
-/// An amount for each of some signals.
+/// Threshold amounts, by signal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thresholds(BTreeMap<Signal, Amount>);
 
@@ -153,16 +153,16 @@ impl Default for Thresholds {
 impl Thresholds {
     /// Parses the value of `--eviction-hard`.
     pub fn parse(text: &str) -> Result<Self> {
-        Self::of(split_pairs("--eviction-hard", text, '<')?)
+        Self::from_map(split_pairs("--eviction-hard", text, '<')?)
     }
 
     /// Parses `evictionHard`. An empty map gives the defaults.
-    pub fn of(amounts: BTreeMap<String, String>) -> Result<Self> {
-        if amounts.is_empty() { Ok(Self::default()) } else { Self::of_field("evictionHard", &amounts) }
+    pub fn from_map(amounts: BTreeMap<String, String>) -> Result<Self> {
+        if amounts.is_empty() { Ok(Self::default()) } else { Self::from_field("evictionHard", &amounts) }
     }
 
     /// Parses the configuration field `field`, without any defaults.
-    pub(crate) fn of_field(field: &str, amounts: &BTreeMap<String, String>) -> Result<Self> {
+    pub(crate) fn from_field(field: &str, amounts: &BTreeMap<String, String>) -> Result<Self> {
         let mut parsed = BTreeMap::new();
         for (name, text) in amounts {
             let signal = Signal::parse(field, name)?;
@@ -189,12 +189,12 @@ impl Thresholds {
     }
 
     pub(crate) fn enabled(&self) -> impl Iterator<Item = (Signal, &Amount)> {
-        self.0.iter().filter(|(_, amount)| !amount.disables()).map(|(signal, amount)| (*signal, amount))
+        self.0.iter().filter(|(_, amount)| !amount.is_disabled()).map(|(signal, amount)| (*signal, amount))
     }
 
     /// Whether `available` is below the threshold of the signal with this name.
     pub fn is_crossed(&self, signal: &str, available: u64, capacity: u64) -> bool {
-        self.enabled().any(|(known, amount)| known.name() == signal && available < amount.of(capacity))
+        self.enabled().any(|(candidate, amount)| candidate.name() == signal && available < amount.resolve(capacity))
     }
 
     /// The resources and amounts that hard thresholds subtract from the node's allocatable resources.
@@ -213,12 +213,22 @@ pub(crate) fn split_pairs(flag: &str, text: &str, separator: char) -> Result<BTr
     text.split(',').filter(|pair| !pair.is_empty()).map(split).collect()
 }
 
+// === Deprecated aliases ===
+
+impl Thresholds {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_map`")]
+    pub fn of(amounts: BTreeMap<String, String>) -> Result<Self> {
+        Self::from_map(amounts)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_upstreams() {
+    fn defaults_match_upstream() {
         let defaults = "memory.available<100Mi,nodefs.available<10%,nodefs.inodesFree<5%,\
                         imagefs.available<15%,imagefs.inodesFree<5%";
         assert_eq!(Thresholds::default(), Thresholds::parse(defaults).unwrap());

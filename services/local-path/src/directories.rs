@@ -106,8 +106,8 @@ mod tests {
 
     #[tokio::test]
     async fn operations_are_idempotent_and_creation_preserves_data() {
-        let temporary = tempfile::tempdir().unwrap();
-        let root = temporary.path().join("volumes");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let root = temp_dir.path().join("volumes");
         let directories = Directories::start(&root).unwrap();
         Create("pvc-1".into()).run(&directories).await.unwrap();
         fs::write(root.join("pvc-1/data"), "rows").unwrap();
@@ -134,8 +134,8 @@ mod tests {
 
     #[test]
     fn nothing_outside_the_root_is_touched() {
-        let temporary = tempfile::tempdir().unwrap();
-        let (root, outside) = (temporary.path().join("volumes"), temporary.path().join("outside"));
+        let temp_dir = tempfile::tempdir().unwrap();
+        let (root, outside) = (temp_dir.path().join("volumes"), temp_dir.path().join("outside"));
         fs::create_dir_all(root.join("pvc-1")).unwrap();
         DirBuilder::new().mode(0o700).create(&outside).unwrap();
         fs::write(outside.join("data"), "rows").unwrap();

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::StorageClass;
 use trireme_client::{Client, Clock, Config, EventRecorder, Informer, Tasks};
 use trireme_service::health::{Flag, Scope};
-use trireme_service::{Context, Harness, complain};
+use trireme_service::{Context, Harness, report_startup_error};
 
 use crate::config::Args;
 use crate::directories::Directories;
@@ -19,17 +19,17 @@ use crate::{PROVISIONER, install};
 
 const SERVICE: &str = "local-path";
 const HEALTH_ADDRESS: &str = "127.0.0.1:10262";
-const INSTALL_RETRY: Duration = Duration::from_secs(1);
+const INSTALL_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
     let args: Args = match trireme_service::parse() {
         Ok(args) => args,
-        Err(error) => return complain(SERVICE, &error.into()),
+        Err(error) => return report_startup_error(SERVICE, &error.into()),
     };
     let node = match trireme_service::node_name(args.hostname_override.as_deref()) {
         Ok(node) => node,
-        Err(error) => return complain(SERVICE, &error.into()),
+        Err(error) => return report_startup_error(SERVICE, &error.into()),
     };
     Harness::new(SERVICE, args.common.clone()).instance(&node).run(|context| run(args, node, context))
 }
@@ -45,7 +45,7 @@ async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {
     let events = EventRecorder::new(&client, PROVISIONER, &node, &Clock::system(), &tasks);
     let synced = context.health.flag("informer-sync", Scope::Ready);
     let installed = context.health.flag("storage-class", Scope::Ready);
-    context.serve_pages(HEALTH_ADDRESS, None).await?;
+    context.serve_endpoints(HEALTH_ADDRESS, None).await?;
 
     let reclaimer = Reclaimer {
         node: node.clone(),
@@ -69,15 +69,15 @@ async fn run(args: Args, node: String, context: Context) -> anyhow::Result<()> {
 }
 
 async fn install_with_retry(client: &Client, enabled: bool, installed: &Flag) {
-    let mut reported = String::new();
+    let mut last_error = String::new();
     while let Err(error) = install::sync(client, enabled).await {
         let message = error.to_string();
-        if message != reported {
+        if message != last_error {
             tracing::warn!(%error, "failed to sync the default StorageClass; retrying");
         }
         installed.fail(&message);
-        reported = message;
-        tokio::time::sleep(INSTALL_RETRY).await;
+        last_error = message;
+        tokio::time::sleep(INSTALL_RETRY_DELAY).await;
     }
     installed.pass();
 }

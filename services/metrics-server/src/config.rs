@@ -18,10 +18,10 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) client: ClientArgs,
     /// Interval between scrapes of a kubelet, from 1s to 1h
-    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = interval)]
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_interval)]
     pub(crate) metric_resolution: Duration,
     /// Timeout of a scrape, from 1s to 1h
-    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = interval)]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_interval)]
     pub(crate) kubelet_request_timeout: Duration,
     /// CA that signs the kubelets' serving certificates
     #[arg(long, value_name = "FILE")]
@@ -39,7 +39,7 @@ pub(crate) struct Args {
     pub(crate) aggregation: AggregationArgs,
 }
 
-fn interval(text: &str) -> Result<Duration, String> {
+fn parse_interval(text: &str) -> Result<Duration, String> {
     let interval = parse_duration(text)?;
     if !(1..=3600).contains(&interval.as_secs()) {
         return Err("must be between 1s and 1h".to_owned());

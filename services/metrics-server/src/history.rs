@@ -37,10 +37,10 @@ impl History {
     /// The history after another scrape. Anything absent from the scrape is forgotten.
     pub(crate) fn advance(&self, samples: Samples, resolution: Duration) -> Self {
         let pods = samples.pods.into_iter().map(|(pod, containers)| {
-            let known = self.pods.get(&pod);
+            let pod_windows = self.pods.get(&pod);
             let containers = containers.into_iter().map(|(name, sample)| {
-                let known = known.and_then(|containers| containers.get(&name));
-                (name, Window::since_start(sample, resolution).unwrap_or_else(|| Window::after(known, sample)))
+                let window = pod_windows.and_then(|containers| containers.get(&name));
+                (name, Window::since_start(sample, resolution).unwrap_or_else(|| Window::after(window, sample)))
             });
             (pod, containers.collect())
         });
@@ -65,11 +65,11 @@ impl Window {
         (MINIMUM_AGE..resolution).contains(&age).then_some(Self { previous: Some(start), last })
     }
 
-    /// Starts at the newest known sample that is older than `last`, unless the container restarted since. A kubelet may
-    /// serve the same cached sample twice.
-    fn after(known: Option<&Self>, last: Sample) -> Self {
-        let known = known.filter(|known| last.start_time < known.last.time);
-        let candidates = known.into_iter().flat_map(|known| [Some(known.last), known.previous]);
+    /// Starts at the newest stored sample that is older than `last`, unless the container restarted since. A kubelet
+    /// may serve the same cached sample twice.
+    fn after(existing: Option<&Self>, last: Sample) -> Self {
+        let existing = existing.filter(|existing| last.start_time < existing.last.time);
+        let candidates = existing.into_iter().flat_map(|existing| [Some(existing.last), existing.previous]);
         Self { previous: candidates.flatten().find(|sample| sample.time < last.time), last }
     }
 

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use jiff::Timestamp;
-use trireme_service::tls::{self, Authorities, Https, HttpsConnector, Identity};
+use trireme_service::tls::{self, CaBundle, Https, HttpsConnector, Identity};
 
 use crate::config::Args;
 use crate::samples::Samples;
@@ -25,9 +25,9 @@ pub(crate) struct KubeletClient {
 
 impl KubeletClient {
     pub(crate) fn new(args: &Args) -> anyhow::Result<Self> {
-        let authorities = Authorities::from_file(&args.kubelet_certificate_authority)?;
+        let ca_bundle = CaBundle::from_file(&args.kubelet_certificate_authority)?;
         let identity = Identity::from_files(&args.kubelet_client_certificate, &args.kubelet_client_key)?;
-        let tls = tls::client_config(&authorities, Some(&identity), &[])?;
+        let tls = tls::client_config(&ca_bundle, Some(&identity), &[])?;
         let timeout = args.kubelet_request_timeout;
         let connector =
             Https { name: None, patience: timeout, plain: false, http2: false }.connector((*tls).clone())?;

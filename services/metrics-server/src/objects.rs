@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use trireme_client::{Kept, parse_revision};
+use trireme_client::{Cacheable, parse_revision};
 use trireme_machinery::shard::Identity;
 
 const KUBELET_PORT: u16 = 10250;
@@ -87,7 +87,7 @@ impl Node {
     }
 }
 
-impl<Spec, Status> Kept for Object<Spec, Status>
+impl<Spec, Status> Cacheable for Object<Spec, Status>
 where
     Self: Clone + Send + Sync + serde::de::DeserializeOwned + 'static,
     Spec: Default,

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1 as core;
 use trireme_aggregation::{FrontProxy, Listener};
 use trireme_client::{ApiResource, Client, Config, Informer, Tasks};
 use trireme_service::health::Scope;
-use trireme_service::{Context, Harness, complain};
+use trireme_service::{Context, Harness, report_startup_error};
 
 use crate::api::{API_GROUP, Api};
 use crate::config::Args;
@@ -24,7 +24,7 @@ const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
 pub fn main() -> ExitCode {
     match trireme_service::parse::<Args>() {
         Ok(args) => Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
-        Err(error) => complain(SERVICE, &error.into()),
+        Err(error) => report_startup_error(SERVICE, &error.into()),
     }
 }
 
@@ -47,7 +47,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
 
     let synced = context.health.flag("informer-sync", Scope::Ready);
     let registered = context.health.flag("apiservice", Scope::Ready);
-    context.serve_pages(HEALTH_ADDRESS, None).await?;
+    context.serve_endpoints(HEALTH_ADDRESS, None).await?;
     let serve = async {
         tokio::join!(nodes.synced(), pods.synced());
         synced.pass();

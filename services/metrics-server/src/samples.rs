@@ -92,9 +92,9 @@ impl<'a> Series<'a> {
             }
             rest = &inside[1..];
         }
-        let mut words = rest.split_whitespace();
-        let value = words.next()?.parse().ok()?;
-        let time = match words.next() {
+        let mut fields = rest.split_whitespace();
+        let value = fields.next()?.parse().ok()?;
+        let time = match fields.next() {
             Some(milliseconds) => Some(Timestamp::from_millisecond(milliseconds.parse().ok()?).ok()?),
             None => None,
         };

@@ -16,9 +16,9 @@ use crate::objects::Node;
 use crate::samples::Samples;
 
 /// How often the scraper checks which nodes are due.
-const TICK: Duration = Duration::from_millis(500);
+const TICK_INTERVAL: Duration = Duration::from_millis(500);
 /// A failed scrape is retried this soon, so that a node that starts does not wait a whole interval.
-const RETRY: Duration = Duration::from_secs(3);
+const RETRY_DELAY: Duration = Duration::from_secs(3);
 /// How many more scrapes than average a tick may start. The limit spreads a large cluster over the interval.
 const BURST: usize = 32;
 
@@ -52,9 +52,9 @@ struct Target {
 
 impl Target {
     fn is_due(&self, resolution: Duration) -> bool {
-        let interval = if self.is_failing { resolution.min(RETRY) } else { resolution };
+        let interval = if self.is_failing { resolution.min(RETRY_DELAY) } else { resolution };
         // Rounds to the nearest tick; otherwise jitter would add a whole one to most intervals.
-        !self.is_in_flight && self.last_started.is_none_or(|started| started.elapsed() + TICK / 2 >= interval)
+        !self.is_in_flight && self.last_started.is_none_or(|started| started.elapsed() + TICK_INTERVAL / 2 >= interval)
     }
 }
 
@@ -73,7 +73,7 @@ impl<S: Source> Scraper<S> {
     fn tick(&mut self, context: &mut Context<Self>) {
         self.forget_deleted_nodes();
         let mut nodes = self.nodes.list();
-        let limit = BURST + (nodes.len() as f64 * TICK.div_duration_f64(self.resolution)) as usize;
+        let limit = BURST + (nodes.len() as f64 * TICK_INTERVAL.div_duration_f64(self.resolution)) as usize;
         nodes.retain(|node| self.targets.get(&node.metadata.name).is_none_or(|target| target.is_due(self.resolution)));
         // Longest wait first, so that the retries of dead nodes cannot starve the others.
         nodes.sort_by_cached_key(|node| self.targets.get(&node.metadata.name).and_then(|target| target.last_started));
@@ -132,7 +132,7 @@ impl<S: Source> Actor for Scraper<S> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        context.run_interval(TICK, Self::tick);
+        context.run_interval(TICK_INTERVAL, Self::tick);
     }
 }
 
@@ -162,11 +162,11 @@ mod tests {
 
     /// The kubelet of `hung` never responds; the other one does until it is stopped.
     #[derive(Clone, Default)]
-    struct Kubelets {
+    struct FakeKubelets {
         stopped: Arc<AtomicBool>,
     }
 
-    impl Source for Kubelets {
+    impl Source for FakeKubelets {
         fn fetch(&self, address: String) -> LocalBoxFuture<'static, anyhow::Result<Samples>> {
             let stopped = self.stopped.load(Ordering::Relaxed);
             Box::pin(async move {
@@ -179,7 +179,7 @@ mod tests {
         }
     }
 
-    async fn until(scraper: &Address<Scraper<Kubelets>>, condition: impl Fn(&Histories) -> bool) {
+    async fn wait_until(scraper: &Address<Scraper<FakeKubelets>>, condition: impl Fn(&Histories) -> bool) {
         let poll = async {
             while !condition(&scraper.send(Snapshot).await.unwrap()) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -195,22 +195,23 @@ mod tests {
                 json!({"metadata": {"name": name}, "status": {"addresses": [{"type": "Hostname", "address": name}]}});
             serde_json::from_value(node).unwrap()
         });
-        let kubelets = Kubelets::default();
-        let scraper = Scraper::start(kubelets.clone(), Store::of(Vec::new(), nodes), TICK);
-        until(&scraper, |histories| histories.get("working").is_some_and(|history| history.node().is_some())).await;
+        let kubelets = FakeKubelets::default();
+        let scraper = Scraper::start(kubelets.clone(), Store::of(Vec::new(), nodes), TICK_INTERVAL);
+        wait_until(&scraper, |histories| histories.get("working").is_some_and(|history| history.node().is_some()))
+            .await;
         kubelets.stopped.store(true, Ordering::Relaxed);
-        until(&scraper, |histories| histories.is_empty()).await;
+        wait_until(&scraper, |histories| histories.is_empty()).await;
     }
 
     #[tokio::test]
     async fn scraping_resumes_after_a_panic() {
         let node = json!({"metadata": {"name": "n"}, "status": {"addresses": [{"type": "Hostname", "address": "n"}]}});
         let nodes = Store::of(Vec::new(), [serde_json::from_value(node).unwrap()]);
-        let scraper = Scraper::start(Kubelets::default(), nodes, TICK);
+        let scraper = Scraper::start(FakeKubelets::default(), nodes, TICK_INTERVAL);
         let has_usage = |histories: &Histories| histories.get("n").is_some_and(|history| history.node().is_some());
-        until(&scraper, has_usage).await;
+        wait_until(&scraper, has_usage).await;
         // The new actor has no history, so it needs two more scrapes for a CPU rate.
         scraper.inject_panic().await;
-        until(&scraper, has_usage).await;
+        wait_until(&scraper, has_usage).await;
     }
 }

@@ -12,20 +12,20 @@ use crate::Error;
 pub trait Reconciler: 'static {
     /// The input of one pass.
     type Request: Send + 'static;
-    /// Its result.
+    /// The result of one pass.
     type Response: Send + 'static;
 
     /// Runs one pass.
     fn reconcile(&mut self, request: Self::Request) -> impl Future<Output = Result<Self::Response, Error>>;
 }
 
-/// The address of a reconciler. It handles one request at a time, and is created anew after a panic.
-pub struct Handle<R: Reconciler>(Address<Owner<R>>);
+/// The address of a reconciler. It handles one request at a time, and is recreated after a panic.
+pub struct Handle<R: Reconciler>(Address<ReconcilerActor<R>>);
 
 impl<R: Reconciler> Handle<R> {
     /// Starts the actor. `create` runs on its thread, now and after each panic.
     pub fn spawn(name: &str, create: impl Fn() -> R + Send + 'static) -> Self {
-        Self(actor::spawn(name, move || Owner(Rc::new(Mutex::new(create()))), Limits::default()))
+        Self(actor::spawn(name, move || ReconcilerActor(Rc::new(Mutex::new(create()))), Limits::default()))
     }
 
     /// Runs one pass.
@@ -43,7 +43,7 @@ impl<R: Reconciler> Handle<R> {
 }
 
 /// The lock is never contended. It only lends the state to a handler's future, which cannot borrow from the actor.
-struct Owner<R>(Rc<Mutex<R>>);
+struct ReconcilerActor<R>(Rc<Mutex<R>>);
 
 struct Reconcile<R: Reconciler>(R::Request);
 
@@ -51,11 +51,11 @@ impl<R: Reconciler> Message for Reconcile<R> {
     type Result = Result<R::Response, Error>;
 }
 
-impl<R: Reconciler> Actor for Owner<R> {
+impl<R: Reconciler> Actor for ReconcilerActor<R> {
     type Context = Context<Self>;
 }
 
-impl<R: Reconciler> Handler<Reconcile<R>> for Owner<R> {
+impl<R: Reconciler> Handler<Reconcile<R>> for ReconcilerActor<R> {
     type Result = AtomicResponse<Self, Result<R::Response, Error>>;
 
     fn handle(&mut self, Reconcile(request): Reconcile<R>, _: &mut Context<Self>) -> Self::Result {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
 use tracing::Instrument as _;
-use trireme_client::{Store, Wakes};
+use trireme_client::{Store, Triggers};
 use trireme_telemetry::SpanExt as _;
 
 use crate::Error;
@@ -13,11 +13,11 @@ use crate::overlay::{self, Encapsulation};
 use crate::plan::{Plan, Settings, plan};
 use crate::system;
 use crate::table::{Family, Table};
-use crate::trace::Reactions;
+use crate::trace::SyncTracer;
 use crate::vxlan;
 
 /// The CNI plugins that the configuration refers to.
-const PLUGINS: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
+const PLUGIN_DIR: [&str; 4] = ["bridge", "host-local", "portmap", "loopback"];
 
 /// The only writer of the node's routes, masquerading rules and CNI configuration.
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub struct Agent {
     mtu: Option<u32>,
     encapsulation: Encapsulation,
     nodes: Store<Node>,
-    reactions: Reactions,
+    tracer: SyncTracer,
     table: Table,
     /// The last plan that was applied in full.
     applied: Option<Plan>,
@@ -38,8 +38,8 @@ impl Agent {
     #[must_use]
     pub fn new(settings: Settings, conf_dir: PathBuf, mtu: Option<u32>, nodes: Store<Node>, window: Duration) -> Self {
         let table = Table::new(Family::Ip, &settings.name);
-        let (encapsulation, reactions) = (Encapsulation::default(), Reactions::new(window));
-        Self { settings, conf_dir, mtu, encapsulation, nodes, reactions, table, applied: None }
+        let (encapsulation, tracer) = (Encapsulation::default(), SyncTracer::new(window));
+        Self { settings, conf_dir, mtu, encapsulation, nodes, tracer, table, applied: None }
     }
 
     /// Sets when traffic to other nodes is encapsulated.
@@ -50,7 +50,7 @@ impl Agent {
 
     /// Replaces the store of Nodes. For tests, whose stores are immutable.
     #[must_use]
-    pub fn seeing(self, nodes: Store<Node>) -> Self {
+    pub fn with_nodes(self, nodes: Store<Node>) -> Self {
         Self { nodes, ..self }
     }
 
@@ -58,7 +58,7 @@ impl Agent {
     ///
     /// # Errors
     /// The first step that failed. The other steps still run, except for writing the CNI configuration.
-    pub async fn sync(&mut self, wakes: &Wakes) -> Result<bool, Error> {
+    pub async fn sync(&mut self, triggers: &Triggers) -> Result<bool, Error> {
         let Some(plan) = plan(&self.nodes.list(), &self.settings) else { return Ok(false) };
         if self.applied.as_ref() == Some(&plan) {
             // Only repairs drift, which gets no span.
@@ -68,12 +68,12 @@ impl Agent {
         for (node, reason) in &plan.refused {
             tracing::warn!(node, "skipping the route to a node: {reason}");
         }
-        let span = self.reactions.span("sync network", wakes);
+        let span = self.tracer.span("sync network", triggers);
         if let Err(error) = self.apply(&plan).instrument(span.clone()).await {
             span.fail(error.to_string());
             return Err(error);
         }
-        self.reactions.record(wakes);
+        self.tracer.record(triggers);
         self.applied = Some(plan);
         Ok(true)
     }
@@ -110,7 +110,7 @@ impl Agent {
         // Last, because the runtime starts Pods as soon as this file exists.
         let mtu = match (self.mtu, plan.node_ip) {
             (None, Some(address)) => system::mtu_of(address).await?,
-            (given, _) => given,
+            (mtu, _) => mtu,
         };
         let mtu = mtu.into_iter().chain(tunnel.map(|(mtu, _)| mtu)).min();
         let file = conf_file(&self.conf_dir, &self.settings);
@@ -135,9 +135,9 @@ pub(crate) fn conf_file(dir: &Path, settings: &Settings) -> PathBuf {
     dir.join(format!("10-{}.conflist", settings.name))
 }
 
-/// Removes a CNI configuration that has outlived the kernel's rules, as it does in a reboot. The runtime would otherwise
-/// start Pods before their policies are back.
-pub(crate) async fn withdraw_stale_configuration(dir: &Path, settings: &Settings) -> Result<(), Error> {
+/// Removes a CNI configuration that has outlived the kernel's rules, as it does in a reboot. The runtime would
+/// otherwise start Pods before their policies are back.
+pub(crate) async fn remove_stale_config(dir: &Path, settings: &Settings) -> Result<(), Error> {
     let file = conf_file(dir, settings);
     if file.exists() && system::rules(&settings.name).await?.is_none() {
         std::fs::remove_file(&file).map_err(|source| Error::File { path: file, source })?;
@@ -150,8 +150,18 @@ pub(crate) async fn withdraw_stale_configuration(dir: &Path, settings: &Settings
 /// # Errors
 /// Names the first missing plugin.
 pub fn check_plugins(dir: &Path) -> Result<(), Error> {
-    match PLUGINS.iter().map(|name| dir.join(name)).find(|path| !path.exists()) {
+    match PLUGIN_DIR.iter().map(|name| dir.join(name)).find(|path| !path.exists()) {
         Some(missing) => Err(Error::NoPlugin(missing)),
         None => Ok(()),
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Agent {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `with_nodes`")]
+    pub fn seeing(self, nodes: Store<Node>) -> Self {
+        self.with_nodes(nodes)
     }
 }

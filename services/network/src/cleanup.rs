@@ -1,7 +1,8 @@
 //! `--cleanup`: removes a network and its Pods' leftovers.
 //!
-//! A Pod that the runtime stopped leaves nothing. If the runtime died first, libcni's cached result of each attachment still
-//! lists what the plugins created, and they are called to remove it. Every step is attempted, and all are idempotent.
+//! A Pod that the runtime stopped leaves nothing. If the runtime died first, libcni's cached result of each attachment
+//! still lists what the plugins created, and they are called to remove it. Every step is attempted, and all are
+//! idempotent.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use tokio::process::Command;
 
 use crate::agent::conf_file;
 use crate::plan::Settings;
-use crate::system::{self, COMMAND_TIMEOUT, COMMENT, IP, IPTABLES, NFT, link_exists, run};
+use crate::system::{self, COMMAND_TIMEOUT, IP, IPTABLES, NFT, RULE_COMMENT, link_exists, run};
 use crate::{Error, policy, vxlan};
 
 /// libcni's cache of results.
@@ -23,7 +24,7 @@ const TABLE: &str = "trireme";
 
 /// The node's CNI directories.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Places {
+pub struct CniDirs {
     /// CNI configurations.
     pub conf_dir: PathBuf,
     /// CNI plugins.
@@ -36,59 +37,59 @@ pub struct Places {
 ///
 /// # Errors
 /// The first step that failed. The other steps still run.
-pub async fn cleanup(settings: &Settings, places: &Places) -> Result<(), Error> {
+pub async fn cleanup(settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
     let mut outcome = Ok(());
-    let mut note = |result: Result<(), Error>| match result {
+    let mut collect_error = |result: Result<(), Error>| match result {
         Err(error) if outcome.is_ok() => outcome = Err(error),
-        Err(error) => tracing::error!(%error, "not removed"),
+        Err(error) => tracing::error!(%error, "cleanup step failed"),
         Ok(()) => {}
     };
-    for record in records(&places.results, &settings.name) {
-        note(detach(&record, settings, places).await);
+    for record in records(&dirs.results, &settings.name) {
+        collect_error(detach(&record, settings, dirs).await);
     }
-    note(remove_file(&conf_file(&places.conf_dir, settings)));
-    note(remove_dir(&settings.ipam_dir.join(&settings.name)));
+    collect_error(remove_file(&conf_file(&dirs.conf_dir, settings)));
+    collect_error(remove_dir(&settings.ipam_dir.join(&settings.name)));
     if link_exists(&settings.bridge) {
-        note(run(IP, &["link", "delete", &settings.bridge], "").await.map(drop));
+        collect_error(run(IP, &["link", "delete", &settings.bridge], "").await.map(drop));
     }
-    note(vxlan::remove(&vxlan::device(settings)).await.map(drop));
-    note(policy::remove_table(settings).await);
+    collect_error(vxlan::remove(&vxlan::device(settings)).await.map(drop));
+    collect_error(policy::remove_table(settings).await);
     let table = &settings.name;
-    note(run(NFT, &["-f", "-"], &format!("add table ip {table}\ndelete table ip {table}\n")).await.map(drop));
-    match others().await {
-        // Agents that share a network namespace cannot distinguish their routes and iptables rules, so the last one removes
-        // them all.
+    collect_error(run(NFT, &["-f", "-"], &format!("add table ip {table}\ndelete table ip {table}\n")).await.map(drop));
+    match other_tables().await {
+        // Agents that share a network namespace cannot distinguish their routes and iptables rules, so the last one
+        // removes them all.
         Ok(others) if !others.is_empty() => {
             tracing::info!(?others, "keeping routes that other networks on this host use")
         }
         Ok(_) => {
-            note(system::set_routes(&BTreeMap::new()).await.map(drop));
-            note(refuse_forwarded().await);
-            note(remove_host_port_chains().await);
+            collect_error(system::set_routes(&BTreeMap::new()).await.map(drop));
+            collect_error(remove_forward_rules().await);
+            collect_error(remove_host_port_chains().await);
         }
-        Err(error) => note(Err(error)),
+        Err(error) => collect_error(Err(error)),
     }
     outcome
 }
 
-/// Other agents' tables.
-async fn others() -> Result<Vec<String>, Error> {
+/// Lists the tables of other agents.
+async fn other_tables() -> Result<Vec<String>, Error> {
     let listing = run(NFT, &["list", "tables", "ip"], "").await?;
     let names = listing.lines().filter_map(|line| line.strip_prefix("table ip "));
     Ok(names.filter(|name| *name == TABLE || name.starts_with("trireme-")).map(str::to_owned).collect())
 }
 
 /// Reverts [`system::accept_forwarded`].
-async fn refuse_forwarded() -> Result<(), Error> {
+async fn remove_forward_rules() -> Result<(), Error> {
     let rules = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
         Err(Error::Command { .. }) => return Ok(()),
         rules => rules?,
     };
-    let comment = format!("--comment \"{COMMENT}\"");
+    let comment = format!("--comment \"{RULE_COMMENT}\"");
     let appended = rules.lines().filter(|line| line.starts_with("-A FORWARD"));
-    let ours: Vec<usize> =
+    let rule_numbers: Vec<usize> =
         appended.enumerate().filter(|(_, line)| line.contains(&comment)).map(|(at, _)| at + 1).collect();
-    for number in ours.iter().rev() {
+    for number in rule_numbers.iter().rev() {
         run(IPTABLES, &["-w", "-D", "FORWARD", &number.to_string()], "").await?;
     }
     Ok(())
@@ -121,62 +122,63 @@ fn host_port_removals(rules: &str) -> Vec<Vec<&str>> {
             let verb = if line.starts_with("-N") { "-X" } else { "-D" };
             // Every second piece is a quoted comment.
             let pieces = line.split('"').zip([false, true].into_iter().cycle());
-            let words = pieces.flat_map(|(piece, quoted)| piece.split(move |c| c == ' ' && !quoted));
-            std::iter::once(verb).chain(words.filter(|word| !word.is_empty()).skip(1)).collect()
+            let args = pieces.flat_map(|(piece, quoted)| piece.split(move |c| c == ' ' && !quoted));
+            std::iter::once(verb).chain(args.filter(|arg| !arg.is_empty()).skip(1)).collect()
         })
         .collect()
 }
 
 /// Records of this network: `<network>-<container id>-<interface>`. Another network's name may begin with this one's.
 fn records(dir: &Path, network: &str) -> Vec<PathBuf> {
-    let is_ours = |name: &str| {
+    let matches_network = |name: &str| {
         let rest = name.strip_prefix(network).and_then(|rest| rest.strip_prefix('-'));
         let id = rest.and_then(|rest| rest.split_once('-')).map_or("", |(id, _)| id);
         id.len() == 64 && id.chars().all(|c| c.is_ascii_hexdigit())
     };
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    entries.filter(|entry| entry.file_name().to_str().is_some_and(is_ours)).map(|entry| entry.path()).collect()
+    entries.filter(|entry| entry.file_name().to_str().is_some_and(matches_network)).map(|entry| entry.path()).collect()
 }
 
-/// Calls DEL on an attachment's plugins in reverse order, as a runtime does for a Pod whose namespace is gone, and removes
-/// its record.
-async fn detach(record: &Path, settings: &Settings, places: &Places) -> Result<(), Error> {
-    let list = std::fs::read(conf_file(&places.conf_dir, settings)).ok();
-    let list: Option<Value> = list.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+/// Calls DEL on an attachment's plugins in reverse order, as a runtime does for a Pod whose namespace is gone, and
+/// removes its record.
+async fn detach(record: &Path, settings: &Settings, dirs: &CniDirs) -> Result<(), Error> {
+    let conflist = std::fs::read(conf_file(&dirs.conf_dir, settings)).ok();
+    let conflist: Option<Value> = conflist.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     let text = std::fs::read(record).map_err(|source| Error::File { path: record.to_owned(), source })?;
-    let known: Option<Value> = serde_json::from_slice(&text).ok();
+    let attachment: Option<Value> = serde_json::from_slice(&text).ok();
     // The plugins need both; without them the record is useless.
-    if let (Some(list), Some(known)) = (list, known) {
+    if let (Some(list), Some(attachment)) = (conflist, attachment) {
         for plugin in list["plugins"].as_array().into_iter().flatten().rev() {
-            let kind = plugin["type"].as_str().unwrap_or_default();
+            let plugin_type = plugin["type"].as_str().unwrap_or_default();
             let mut config = plugin.clone();
             config["cniVersion"] = list["cniVersion"].clone();
             config["name"] = list["name"].clone();
-            config["prevResult"] = known["result"].clone();
+            config["prevResult"] = attachment["result"].clone();
             // The directory may have been moved since the configuration was written.
             if let Some(directory) = config.pointer_mut("/ipam/dataDir") {
                 *directory = settings.ipam_dir.to_string_lossy().into();
             }
-            if known["capabilityArgs"].is_object() {
-                config["runtimeConfig"] = known["capabilityArgs"].clone();
+            if attachment["capabilityArgs"].is_object() {
+                config["runtimeConfig"] = attachment["capabilityArgs"].clone();
             }
-            call(&places.bin_dir, kind, &known, &config.to_string()).await?;
+            call_del(&dirs.bin_dir, plugin_type, &attachment, &config.to_string()).await?;
         }
-        // containerd attaches every Pod to its own loopback too, and that went with the Pod's namespace.
-        if let Some(id) = known["containerId"].as_str().filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric())) {
-            remove_file(&places.results.join(format!("cni-loopback-{id}-lo")))?;
+        // containerd attaches every Pod to its own loopback too, and that was removed with the Pod's namespace.
+        if let Some(id) = attachment["containerId"].as_str().filter(|id| id.chars().all(|c| c.is_ascii_alphanumeric()))
+        {
+            remove_file(&dirs.results.join(format!("cni-loopback-{id}-lo")))?;
         }
     }
     remove_file(record)
 }
 
-/// One call of a plugin.
-async fn call(bin_dir: &Path, kind: &str, known: &Value, config: &str) -> Result<(), Error> {
-    let failed = |reason: String| Error::Failed { command: format!("{kind} DEL"), reason };
-    let mut child = Command::new(bin_dir.join(kind))
+/// Calls DEL on one plugin.
+async fn call_del(bin_dir: &Path, plugin_type: &str, attachment: &Value, config: &str) -> Result<(), Error> {
+    let failed = |reason: String| Error::Failed { command: format!("{plugin_type} DEL"), reason };
+    let mut child = Command::new(bin_dir.join(plugin_type))
         .env("CNI_COMMAND", "DEL")
-        .env("CNI_CONTAINERID", known["containerId"].as_str().unwrap_or_default())
-        .env("CNI_IFNAME", known["ifName"].as_str().unwrap_or("eth0"))
+        .env("CNI_CONTAINERID", attachment["containerId"].as_str().unwrap_or_default())
+        .env("CNI_IFNAME", attachment["ifName"].as_str().unwrap_or("eth0"))
         .env("CNI_NETNS", "")
         .env("CNI_PATH", bin_dir)
         .stdin(Stdio::piped())
@@ -200,14 +202,14 @@ async fn call(bin_dir: &Path, kind: &str, known: &Value, config: &str) -> Result
 }
 
 fn remove_file(path: &Path) -> Result<(), Error> {
-    gone(path, std::fs::remove_file(path))
+    ignore_not_found(path, std::fs::remove_file(path))
 }
 
 fn remove_dir(path: &Path) -> Result<(), Error> {
-    gone(path, std::fs::remove_dir_all(path))
+    ignore_not_found(path, std::fs::remove_dir_all(path))
 }
 
-fn gone(path: &Path, result: std::io::Result<()>) -> Result<(), Error> {
+fn ignore_not_found(path: &Path, result: std::io::Result<()>) -> Result<(), Error> {
     match result {
         Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
             Err(Error::File { path: path.to_owned(), source })
@@ -215,6 +217,12 @@ fn gone(path: &Path, result: std::io::Result<()>) -> Result<(), Error> {
         _ => Ok(()),
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CniDirs`")]
+pub type Places = CniDirs;
 
 #[cfg(test)]
 mod tests {
@@ -230,15 +238,15 @@ mod tests {
     }
 
     #[test]
-    fn records_of_one_network() {
+    fn lists_only_the_records_of_one_network() {
         let dir = tempfile::tempdir().unwrap();
         let id = "0123456789abcdef".repeat(4);
         for name in [format!("trireme-{id}-eth0"), format!("trireme-a1-{id}-eth0"), format!("cni-loopback-{id}-lo")] {
             std::fs::write(dir.path().join(name), "").unwrap();
         }
-        let named = |network: &str| records(dir.path(), network);
-        assert_eq!(named("trireme"), [dir.path().join(format!("trireme-{id}-eth0"))]);
-        assert_eq!(named("trireme-a1"), [dir.path().join(format!("trireme-a1-{id}-eth0"))]);
-        assert!(named("trireme-a").is_empty());
+        let records_of = |network: &str| records(dir.path(), network);
+        assert_eq!(records_of("trireme"), [dir.path().join(format!("trireme-{id}-eth0"))]);
+        assert_eq!(records_of("trireme-a1"), [dir.path().join(format!("trireme-a1-{id}-eth0"))]);
+        assert!(records_of("trireme-a").is_empty());
     }
 }

@@ -14,8 +14,8 @@ use crate::agent::check_plugins;
 use crate::overlay::Encapsulation;
 use crate::plan::Settings;
 
-/// The longest name of a network interface.
-const LONGEST_INTERFACE: usize = 15;
+/// The maximum length of a network interface's name.
+const MAX_INTERFACE_NAME_LEN: usize = 15;
 
 /// The pod network of a node.
 #[derive(Clone, Debug, Parser)]
@@ -28,7 +28,7 @@ pub struct Args {
     /// Name of this node.
     #[arg(long, value_name = "NAME")]
     pub(crate) hostname_override: Option<String>,
-    /// Directory in which the container runtime reads CNI configurations.
+    /// Directory from which the container runtime reads CNI configurations.
     #[arg(long, value_name = "DIR", default_value = "/etc/cni/net.d")]
     pub(crate) cni_conf_dir: PathBuf,
     /// Directory of the CNI plugins.
@@ -52,7 +52,7 @@ pub struct Args {
     /// MTU of Pods. Defaults to that of the interface with the node's address, less 50 bytes if the node uses VXLAN.
     #[arg(long, value_name = "BYTES")]
     pub(crate) mtu: Option<u32>,
-    /// Enforce NetworkPolicies. Disable it if another program enforces them.
+    /// Enforce NetworkPolicies. Disable it if another component enforces them.
     #[arg(long, num_args = 0..=1, require_equals = true, default_value_t = true, default_missing_value = "true", action = clap::ArgAction::Set)]
     pub(crate) network_policy: bool,
     /// Interval between full reconciliations.
@@ -92,32 +92,28 @@ impl Args {
 
     /// The settings of the planner.
     pub(crate) fn settings(&self) -> Result<Settings, Error> {
-        let word = |flag: &'static str, value: &str, longest: usize| {
-            let good = value.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
-            if good && value.len() <= longest {
+        let check_name = |flag: &'static str, value: &str, max_len: usize| {
+            let valid = value.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_');
+            if valid && value.len() <= max_len {
                 Ok(value.to_owned())
             } else {
-                let reason = format!("at most {longest} letters, digits, - and _");
+                let reason = format!("must be at most {max_len} letters, digits, - and _");
                 Err(Error::Flag { flag, value: value.to_owned(), reason })
             }
         };
-        let instance = word("instance", &self.instance, 63)?;
+        let instance = check_name("instance", &self.instance, 63)?;
         let name = if instance.is_empty() { "trireme".to_owned() } else { format!("trireme-{instance}") };
         let bridge = match &self.bridge {
             Some(bridge) => bridge.clone(),
             // Truncated to the kernel's limit. If two names then collide, --bridge sets another one.
-            None => name.chars().take(LONGEST_INTERFACE).collect(),
+            None => name.chars().take(MAX_INTERFACE_NAME_LEN).collect(),
         };
         let cluster_cidr = self.cluster_cidr.as_deref().filter(|value| !value.is_empty()).map(|value| {
-            let first = value.split(',').find(|range| !range.contains(':')).unwrap_or(value);
-            first.parse::<Cidr>().map_err(|reason| Error::Flag {
-                flag: "cluster-cidr",
-                value: value.to_owned(),
-                reason,
-            })
+            let ipv4 = value.split(',').find(|range| !range.contains(':')).unwrap_or(value);
+            ipv4.parse::<Cidr>().map_err(|reason| Error::Flag { flag: "cluster-cidr", value: value.to_owned(), reason })
         });
         Ok(Settings {
-            bridge: word("bridge", &bridge, LONGEST_INTERFACE)?,
+            bridge: check_name("bridge", &bridge, MAX_INTERFACE_NAME_LEN)?,
             name,
             cluster_cidr: cluster_cidr.transpose()?,
             ipam_dir: self.ipam_dir.clone(),
@@ -135,9 +131,9 @@ mod tests {
     }
 
     #[test]
-    fn names() {
-        let plain = settings(&[]).unwrap();
-        assert_eq!((plain.name.as_str(), plain.bridge.as_str()), ("trireme", "trireme"));
+    fn derives_and_validates_names() {
+        let defaults = settings(&[]).unwrap();
+        assert_eq!((defaults.name.as_str(), defaults.bridge.as_str()), ("trireme", "trireme"));
         let instance = settings(&["--instance=0123456789abcdef", "--cluster-cidr=10.244.0.0/16,fd00::/56"]).unwrap();
         assert_eq!((instance.name.as_str(), instance.bridge.as_str()), ("trireme-0123456789abcdef", "trireme-0123456"));
         assert_eq!(instance.cluster_cidr.unwrap().to_string(), "10.244.0.0/16");

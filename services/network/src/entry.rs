@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, complain};
+use trireme_service::{Harness, report_startup_error};
 
 use crate::Args;
 
@@ -10,11 +10,11 @@ use crate::Args;
 pub fn main() -> ExitCode {
     let args: Args = match trireme_service::parse() {
         Ok(args) => args,
-        Err(error) => return complain("network", &error.into()),
+        Err(error) => return report_startup_error("network", &error.into()),
     };
     let node = match args.check().and_then(|()| args.node_name()) {
         Ok(node) => node,
-        Err(error) => return complain("network", &error.into()),
+        Err(error) => return report_startup_error("network", &error.into()),
     };
     let harness = Harness::new("network", args.common().clone()).instance(node);
     harness.run(|context| crate::run(args, context))

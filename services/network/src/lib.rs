@@ -1,16 +1,18 @@
 //! A node's Pod network and NetworkPolicy enforcement.
 //!
-//! Once the Node has a Pod CIDR, the agent routes the other nodes' CIDRs to them, masquerades traffic that leaves the Pod
-//! network, and writes a CNI configuration (`bridge`, `host-local` and `portmap`) for the container runtime. [`plan`] is the
-//! pure planner, and [`system`] changes what differs on the node. [`policy`] filters the Pods' traffic.
+//! Once the Node has a Pod CIDR, the agent routes the other nodes' CIDRs to them, masquerades traffic that leaves the
+//! Pod network, and writes a CNI configuration (`bridge`, `host-local` and `portmap`) for the container runtime.
+//! [`plan`] is the pure planner, and [`system`] changes what differs on the node. [`policy`] filters the Pods' traffic.
 //!
-//! There are two supervised actors: [`agent::Agent`] and [`policy::Enforcer`]. Each syncs when a watched object changes, and
-//! every `--sync-period` to repair drift.
+//! There are two supervised actors: [`agent::Agent`] and [`policy::Enforcer`]. Each syncs when a watched object
+//! changes, and every `--sync-period` to repair drift.
 //!
 //! Invariants:
 //! - The CNI configuration is written last and atomically, after the routes, rules and policies are in place.
-//! - Other programs' routes and rules are left alone. The agent's stay when it exits; `--cleanup` ([`cleanup`]) removes them.
-//! - Traffic is encapsulated only where a plain route cannot work, unless `--encapsulation` says otherwise ([`overlay`]).
+//! - Foreign routes and rules are left alone. The agent's own remain when it exits; `--cleanup` ([`cleanup`]) removes
+//!   them.
+//! - Traffic is encapsulated only where a plain route cannot work, unless `--encapsulation` says otherwise
+//!   ([`overlay`]).
 
 pub mod actor;
 pub mod agent;

@@ -9,8 +9,8 @@ use trireme_machinery::cidr::Cidr;
 
 use crate::plan::{Plan, internal_ip};
 
-/// Marks a Node as the gateway of the /24 that its InternalIP is in. The value is the address at which nodes outside that
-/// subnet reach it. Kubelets cannot set labels with this prefix.
+/// Marks a Node as the gateway of the /24 that its InternalIP is in. The value is the address at which nodes outside
+/// that subnet reach it. Kubelets cannot set labels with this prefix.
 pub const GATEWAY_LABEL: &str = "trireme.node-restriction.kubernetes.io/gateway";
 pub(crate) const VXLAN_PORT: u16 = 4789;
 pub(crate) const VXLAN_ID: u32 = 117;
@@ -47,37 +47,37 @@ pub(crate) struct Tunnel {
 /// A node through which a private subnet of nodes is reached, such as that of `trireme up`.
 struct Gateway {
     subnet: Cidr,
-    inside: Ipv4Addr,
-    outside: Ipv4Addr,
+    private_ip: Ipv4Addr,
+    public_ip: Ipv4Addr,
 }
 
 impl Gateway {
-    fn of(node: &Node) -> Option<Self> {
-        let outside = node.metadata.labels.as_ref()?.get(GATEWAY_LABEL)?.parse().ok()?;
-        let inside = internal_ip(node)?;
-        let [a, b, c, _] = inside.octets();
-        Some(Self { subnet: format!("{a}.{b}.{c}.0/24").parse().ok()?, inside, outside })
+    fn from_node(node: &Node) -> Option<Self> {
+        let public_ip = node.metadata.labels.as_ref()?.get(GATEWAY_LABEL)?.parse().ok()?;
+        let private_ip = internal_ip(node)?;
+        let [a, b, c, _] = private_ip.octets();
+        Some(Self { subnet: format!("{a}.{b}.{c}.0/24").parse().ok()?, private_ip, public_ip })
     }
 }
 
 /// Splits the plan's routes. `links` are the subnets that this node reaches without a router.
 pub(crate) fn paths(plan: &Plan, nodes: &[Arc<Node>], links: &[Cidr], encapsulation: Encapsulation) -> Paths {
-    let Some(own) = plan.node_ip else { return Paths { direct: plan.routes.clone(), tunnel: None } };
-    let gateways: Vec<Gateway> = nodes.iter().filter_map(|node| Gateway::of(node)).collect();
+    let Some(node_ip) = plan.node_ip else { return Paths { direct: plan.routes.clone(), tunnel: None } };
+    let gateways: Vec<Gateway> = nodes.iter().filter_map(|node| Gateway::from_node(node)).collect();
     let gateway_of = |address| gateways.iter().find(|gateway| gateway.subnet.has(address));
-    let own_gateway = gateway_of(own);
-    let is_private = |address| own_gateway.is_some_and(|gateway| gateway.subnet.has(address));
-    let next_hop = |peer| match own_gateway {
+    let local_gateway = gateway_of(node_ip);
+    let is_private = |address| local_gateway.is_some_and(|gateway| gateway.subnet.has(address));
+    let next_hop = |peer| match local_gateway {
         _ if is_private(peer) => peer,
-        Some(gateway) if gateway.inside != own => gateway.inside,
-        _ => gateway_of(peer).map_or(peer, |gateway| gateway.outside),
+        Some(gateway) if gateway.private_ip != node_ip => gateway.private_ip,
+        _ => gateway_of(peer).map_or(peer, |gateway| gateway.public_ip),
     };
     let is_direct =
         |hop| is_private(hop) || encapsulation == Encapsulation::CrossSubnet && links.iter().any(|link| link.has(hop));
-    let subnets = gateways.iter().filter(|gateway| !gateway.subnet.has(own)).map(|g| (g.subnet, g.inside));
-    let all = plan.routes.clone().into_iter().chain(subnets).map(|(range, peer)| (range, next_hop(peer)));
-    let (direct, routes): (_, BTreeMap<_, _>) = all.partition(|(_, hop)| is_direct(*hop));
-    let endpoint = own_gateway.map_or(own, |gateway| gateway.outside);
+    let subnets = gateways.iter().filter(|gateway| !gateway.subnet.has(node_ip)).map(|g| (g.subnet, g.private_ip));
+    let hops = plan.routes.clone().into_iter().chain(subnets).map(|(range, peer)| (range, next_hop(peer)));
+    let (direct, routes): (_, BTreeMap<_, _>) = hops.partition(|(_, hop)| is_direct(*hop));
+    let endpoint = local_gateway.map_or(node_ip, |gateway| gateway.public_ip);
     Paths { direct, tunnel: (!routes.is_empty()).then(|| Tunnel { endpoint, address: plan.pod_cidr.first(), routes }) }
 }
 

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Node;
 use serde_json::{Value, json};
 use trireme_machinery::cidr::Cidr;
 
-/// The newest version that Debian's plugins and containerd 1.6 speak.
+/// The newest version that Debian's plugins and containerd 1.6 support.
 const CNI_VERSION: &str = "1.0.0";
 
 /// The agent's configuration.
@@ -44,43 +44,43 @@ pub struct Plan {
 
 /// Plans this node's network; `None` while the node has no valid Pod CIDR.
 ///
-/// A node can set its own Pod CIDR when it registers, so each one is validated. A CIDR outside the cluster's, or one that
-/// is already in use, would divert other traffic to that node.
+/// A node can set its own Pod CIDR when it registers, so each one is validated. A CIDR outside the cluster's, or one
+/// that is already in use, would divert other traffic to that node.
 #[must_use]
 pub fn plan(nodes: &[Arc<Node>], settings: &Settings) -> Option<Plan> {
-    let own = nodes.iter().find(|node| name(node) == settings.node_name)?;
-    let pod_cidr = pod_cidr(own)?;
+    let local_node = nodes.iter().find(|node| name(node) == settings.node_name)?;
+    let pod_cidr = pod_cidr(local_node)?;
     let addresses: Vec<Ipv4Addr> = nodes.iter().filter_map(|node| internal_ip(node)).collect();
-    if let Some(why) = misplaced(pod_cidr, &addresses, settings) {
-        tracing::warn!(range = %pod_cidr, "invalid Pod CIDR for this node: {why}");
+    if let Some(reason) = cidr_error(pod_cidr, &addresses, settings) {
+        tracing::warn!(range = %pod_cidr, "invalid Pod CIDR for this node: {reason}");
         return None;
     }
-    let (mut routes, mut refused) = (BTreeMap::new(), BTreeMap::new());
-    let mut taken = vec![(settings.node_name.clone(), pod_cidr)];
+    let (mut routes, mut rejected) = (BTreeMap::new(), BTreeMap::new());
+    let mut allocated = vec![(settings.node_name.clone(), pod_cidr)];
     // Of two nodes with overlapping CIDRs, the older one wins.
     let mut others: Vec<&Arc<Node>> = nodes.iter().filter(|node| name(node) != settings.node_name).collect();
     others.sort_by_key(|node| (node.metadata.creation_timestamp.as_ref().map(|at| at.0), name(node).to_owned()));
     for node in others {
         let Some(range) = self::pod_cidr(node) else { continue };
         let overlap = || {
-            let holder = taken.iter().find(|(_, other)| other.overlaps(range));
-            holder.map(|(name, other)| format!("{range} overlaps {other} of node {name}"))
+            let conflict = allocated.iter().find(|(_, other)| other.overlaps(range));
+            conflict.map(|(name, other)| format!("{range} overlaps {other} of node {name}"))
         };
-        if let Some(why) = misplaced(range, &addresses, settings).or_else(overlap) {
-            refused.insert(name(node).to_owned(), why);
+        if let Some(reason) = cidr_error(range, &addresses, settings).or_else(overlap) {
+            rejected.insert(name(node).to_owned(), reason);
             continue;
         }
-        taken.push((name(node).to_owned(), range));
+        allocated.push((name(node).to_owned(), range));
         if let Some(address) = internal_ip(node) {
             routes.insert(range, address);
         }
     }
     let rules = rules(pod_cidr, &routes, settings);
-    Some(Plan { pod_cidr, node_ip: internal_ip(own), routes, refused, rules })
+    Some(Plan { pod_cidr, node_ip: internal_ip(local_node), routes, refused: rejected, rules })
 }
 
-/// Why a range cannot be a Pod CIDR.
-fn misplaced(range: Cidr, nodes: &[Ipv4Addr], settings: &Settings) -> Option<String> {
+/// Returns the reason why a range cannot be a Pod CIDR, if there is one.
+fn cidr_error(range: Cidr, nodes: &[Ipv4Addr], settings: &Settings) -> Option<String> {
     match settings.cluster_cidr {
         Some(cluster) if !cluster.contains(range) => {
             return Some(format!("{range} is not within --cluster-cidr {cluster}"));
@@ -88,7 +88,7 @@ fn misplaced(range: Cidr, nodes: &[Ipv4Addr], settings: &Settings) -> Option<Str
         _ => {}
     }
     let node = nodes.iter().find(|address| range.has(**address))?;
-    Some(format!("{range} has the address {node} of a node in it"))
+    Some(format!("{range} contains the node address {node}"))
 }
 
 fn name(node: &Node) -> &str {
@@ -131,11 +131,11 @@ impl Plan {
 }
 
 /// Masquerades traffic that leaves the Pod network.
-fn rules(own: Cidr, routes: &BTreeMap<Cidr, Ipv4Addr>, settings: &Settings) -> String {
+fn rules(pod_cidr: Cidr, routes: &BTreeMap<Cidr, Ipv4Addr>, settings: &Settings) -> String {
     let table = &settings.name;
     let ranges: BTreeSet<Cidr> = match settings.cluster_cidr {
         Some(range) => BTreeSet::from([range]),
-        None => routes.keys().copied().chain([own]).collect(),
+        None => routes.keys().copied().chain([pod_cidr]).collect(),
     };
     let inside: Vec<String> = ranges.iter().map(ToString::to_string).collect();
     let inside = inside.join(", ");
@@ -145,7 +145,7 @@ fn rules(own: Cidr, routes: &BTreeMap<Cidr, Ipv4Addr>, settings: &Settings) -> S
          add table ip {table}\n\
          add set ip {table} inside {{ type ipv4_addr ; flags interval ; elements = {{ {inside} }} ; }}\n\
          add chain ip {table} postrouting {{ type nat hook postrouting priority 100 ; }}\n\
-         add rule ip {table} postrouting ip saddr {own} ip daddr != @inside ip daddr != 224.0.0.0/4 masquerade\n"
+         add rule ip {table} postrouting ip saddr {pod_cidr} ip daddr != @inside ip daddr != 224.0.0.0/4 masquerade\n"
     )
 }
 
@@ -185,66 +185,70 @@ mod tests {
     }
 
     #[test]
-    fn nothing_without_a_range() {
+    fn no_plan_without_a_pod_cidr() {
         assert_eq!(plan(&[], &settings()), None);
         assert_eq!(plan(&[node("n1", None, Some("192.168.7.1"))], &settings()), None);
         assert_eq!(plan(&[node("n2", Some("10.244.1.0/24"), Some("192.168.7.2"))], &settings()), None);
     }
 
     #[test]
-    fn routes_to_the_others() {
+    fn adds_routes_to_other_nodes() {
         let nodes = [
             node("n1", Some("10.244.0.0/24"), Some("192.168.7.1")),
             node("n2", Some("10.244.1.0/24"), Some("192.168.7.2")),
             node("n3", Some("10.244.2.0/24"), None),
             node("n4", None, Some("192.168.7.4")),
         ];
-        let made = plan(&nodes, &settings()).unwrap();
-        assert_eq!(made.pod_cidr.to_string(), "10.244.0.0/24");
-        assert_eq!(made.node_ip, Some(Ipv4Addr::new(192, 168, 7, 1)));
-        let routes: Vec<_> = made.routes.iter().map(|(range, via)| format!("{range} {via}")).collect();
+        let planned = plan(&nodes, &settings()).unwrap();
+        assert_eq!(planned.pod_cidr.to_string(), "10.244.0.0/24");
+        assert_eq!(planned.node_ip, Some(Ipv4Addr::new(192, 168, 7, 1)));
+        let routes: Vec<_> = planned.routes.iter().map(|(range, via)| format!("{range} {via}")).collect();
         assert_eq!(routes, ["10.244.1.0/24 192.168.7.2"]);
-        assert!(made.rules.contains("elements = { 10.244.0.0/24, 10.244.1.0/24 }"), "{}", made.rules);
-        let known = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
-        assert!(plan(&nodes, &known).unwrap().rules.contains("elements = { 10.244.0.0/16 }"));
+        assert!(planned.rules.contains("elements = { 10.244.0.0/24, 10.244.1.0/24 }"), "{}", planned.rules);
+        let with_cidr = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
+        assert!(plan(&nodes, &with_cidr).unwrap().rules.contains("elements = { 10.244.0.0/16 }"));
     }
 
     #[test]
-    fn the_configuration_list() {
-        let made = plan(&[node("n1", Some("10.244.0.0/24"), None)], &settings()).unwrap();
-        let list = made.conflist(&settings(), Some(1450));
+    fn renders_the_cni_conflist() {
+        let planned = plan(&[node("n1", Some("10.244.0.0/24"), None)], &settings()).unwrap();
+        let list = planned.conflist(&settings(), Some(1450));
         assert_eq!(list["plugins"][0]["ipam"]["ranges"][0][0]["subnet"], "10.244.0.0/24");
         assert_eq!(list["plugins"][0]["mtu"], 1450);
         assert_eq!(list["plugins"][0]["bridge"], "tri-a");
-        assert!(made.conflist(&settings(), None)["plugins"][0].get("mtu").is_none());
+        assert!(planned.conflist(&settings(), None)["plugins"][0].get("mtu").is_none());
     }
 
     #[test]
-    fn a_range_is_not_believed_whatever_it_is() {
-        let aged = |name: &str, range: &str, address: &str, born: &str| {
+    fn rejects_invalid_and_overlapping_pod_cidrs() {
+        let node_created_at = |name: &str, range: &str, address: &str, created: &str| {
             let mut node = (*node(name, Some(range), Some(address))).clone();
-            let born = serde_json::from_value(json!(born)).unwrap();
-            node.metadata.creation_timestamp = Some(born);
+            let created = serde_json::from_value(json!(created)).unwrap();
+            node.metadata.creation_timestamp = Some(created);
             Arc::new(node)
         };
         let nodes = [
-            aged("n1", "10.244.0.0/24", "192.168.7.1", "2026-01-01T00:00:00Z"),
-            aged("n9", "10.244.1.0/24", "192.168.7.2", "2026-01-02T00:00:00Z"),
-            aged("all", "0.0.0.0/0", "192.168.7.3", "2026-01-03T00:00:00Z"),
-            aged("lan", "192.168.7.0/24", "192.168.7.4", "2026-01-03T00:00:00Z"),
-            aged("services", "10.96.0.0/16", "192.168.7.5", "2026-01-03T00:00:00Z"),
-            aged("ours", "10.244.0.128/25", "192.168.7.6", "2026-01-03T00:00:00Z"),
-            aged("a-late", "10.244.1.0/25", "192.168.7.7", "2026-01-03T00:00:00Z"),
+            node_created_at("n1", "10.244.0.0/24", "192.168.7.1", "2026-01-01T00:00:00Z"),
+            node_created_at("n9", "10.244.1.0/24", "192.168.7.2", "2026-01-02T00:00:00Z"),
+            node_created_at("all", "0.0.0.0/0", "192.168.7.3", "2026-01-03T00:00:00Z"),
+            node_created_at("lan", "192.168.7.0/24", "192.168.7.4", "2026-01-03T00:00:00Z"),
+            node_created_at("services", "10.96.0.0/16", "192.168.7.5", "2026-01-03T00:00:00Z"),
+            node_created_at("ours", "10.244.0.128/25", "192.168.7.6", "2026-01-03T00:00:00Z"),
+            node_created_at("a-late", "10.244.1.0/25", "192.168.7.7", "2026-01-03T00:00:00Z"),
         ];
-        let known = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
-        let made = plan(&nodes, &known).unwrap();
-        assert_eq!(made.routes.keys().map(ToString::to_string).collect::<Vec<_>>(), ["10.244.1.0/24"]);
-        let refused: Vec<&str> = made.refused.keys().map(String::as_str).collect();
-        assert_eq!(refused, ["a-late", "all", "lan", "ours", "services"]);
-        assert_eq!(made.refused["a-late"], "10.244.1.0/25 overlaps 10.244.1.0/24 of node n9");
+        let with_cidr = Settings { cluster_cidr: Some("10.244.0.0/16".parse().unwrap()), ..settings() };
+        let planned = plan(&nodes, &with_cidr).unwrap();
+        assert_eq!(planned.routes.keys().map(ToString::to_string).collect::<Vec<_>>(), ["10.244.1.0/24"]);
+        let rejected: Vec<&str> = planned.refused.keys().map(String::as_str).collect();
+        assert_eq!(rejected, ["a-late", "all", "lan", "ours", "services"]);
+        assert_eq!(planned.refused["a-late"], "10.244.1.0/25 overlaps 10.244.1.0/24 of node n9");
         // Without a cluster CIDR, only evidently invalid Pod CIDRs are rejected.
-        let unknown = plan(&nodes, &settings()).unwrap();
-        assert_eq!(unknown.refused.keys().collect::<Vec<_>>(), ["a-late", "all", "lan", "ours"]);
-        assert_eq!(plan(&[node("n1", Some("10.96.0.0/24"), None)], &known), None, "nor this node's own");
+        let without_cidr = plan(&nodes, &settings()).unwrap();
+        assert_eq!(without_cidr.refused.keys().collect::<Vec<_>>(), ["a-late", "all", "lan", "ours"]);
+        assert_eq!(
+            plan(&[node("n1", Some("10.96.0.0/24"), None)], &with_cidr),
+            None,
+            "this node's own CIDR is validated too"
+        );
     }
 }

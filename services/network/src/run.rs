@@ -6,13 +6,13 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
-use trireme_client::{Client, Config, Informer, Tasks, Wakes};
+use trireme_client::{Client, Config, Informer, Tasks, Triggers};
 use trireme_service::Context;
 use trireme_service::health::{Flag, Scope};
 
 use crate::actor::{Handle, Reconciler};
 use crate::agent::{self, Agent};
-use crate::cleanup::{self, Places};
+use crate::cleanup::{self, CniDirs};
 use crate::{Args, Error, policy};
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -26,16 +26,19 @@ const HEALTH_ADDRESS: &str = "127.0.0.1:10261";
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let settings = args.settings()?;
     if args.cleanup {
-        let places =
-            Places { conf_dir: args.cni_conf_dir, bin_dir: args.cni_bin_dir, results: PathBuf::from(cleanup::RESULTS) };
-        cleanup::cleanup(&settings, &places).await?;
-        tracing::info!(network = settings.name, "removed");
+        let dirs = CniDirs {
+            conf_dir: args.cni_conf_dir,
+            bin_dir: args.cni_bin_dir,
+            results: PathBuf::from(cleanup::RESULTS),
+        };
+        cleanup::cleanup(&settings, &dirs).await?;
+        tracing::info!(network = settings.name, "removed the Pod network");
         return Ok(());
     }
-    agent::withdraw_stale_configuration(&args.cni_conf_dir, &settings).await?;
+    agent::remove_stale_config(&args.cni_conf_dir, &settings).await?;
     let client = Client::new(Config::from_args(&args.client, "trireme-network")?)?;
     let tasks = Tasks::from(context.tasks.clone());
-    let nodes = Informer::<Node>::builder(&client).transform(slim).start(&tasks);
+    let nodes = Informer::<Node>::builder(&client).transform(strip_unused_fields).start(&tasks);
     let ready = context.health.flag("pod-network", Scope::Ready);
 
     let (pods_may_start, mut policies_applied) = watch::channel(!args.network_policy);
@@ -58,16 +61,16 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     } else {
         policy::remove_table(&settings).await?;
     }
-    context.serve_pages(HEALTH_ADDRESS, None).await?;
+    context.serve_endpoints(HEALTH_ADDRESS, None).await?;
 
     tracing::info!(node = settings.node_name, network = settings.name, "waiting for this node's Pod CIDR");
     let Args { cni_conf_dir, mtu, encapsulation, trace_window, sync_period, .. } = args;
     let store = nodes.store();
-    let create = move || {
+    let factory = move || {
         Agent::new(settings.clone(), cni_conf_dir.clone(), mtu, store.clone(), trace_window)
             .with_encapsulation(encapsulation)
     };
-    let agent = Handle::spawn("pod network", create);
+    let agent = Handle::spawn("pod network", factory);
     tasks.spawn("pod network", async move {
         nodes.synced().await;
         // Fails only if the policy controller has stopped, at shutdown.
@@ -81,7 +84,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
 }
 
 /// Drops what the planner does not read, such as a Node's images.
-fn slim(node: &mut Node) {
+fn strip_unused_fields(node: &mut Node) {
     node.metadata.managed_fields = None;
     node.metadata.annotations = None;
     if let Some(status) = &mut node.status {
@@ -90,11 +93,11 @@ fn slim(node: &mut Node) {
 }
 
 impl Reconciler for Agent {
-    type Request = Wakes;
+    type Request = Triggers;
     type Response = bool;
 
-    async fn reconcile(&mut self, wakes: Wakes) -> Result<bool, Error> {
-        self.sync(&wakes).await
+    async fn reconcile(&mut self, triggers: Triggers) -> Result<bool, Error> {
+        self.sync(&triggers).await
     }
 }
 
@@ -103,21 +106,21 @@ async fn sync_loop(agent: &Handle<Agent>, nodes: &Informer<Node>, period: Durati
     let mut events = nodes.subscribe();
     let mut resync = tokio::time::interval(period);
     resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut wakes = Wakes::default();
+    let mut triggers = Triggers::default();
     loop {
         tokio::select! {
             _ = resync.tick() => {}
             event = events.recv() => match event {
-                Some(event) => wakes.merge(Wakes::from(event.cause)),
+                Some(event) => triggers.merge(Triggers::from(event.cause)),
                 None => return,
             },
         }
         while let Ok(event) = events.try_recv() {
-            wakes.merge(Wakes::from(event.cause));
+            triggers.merge(Triggers::from(event.cause));
         }
-        match agent.reconcile(wakes.clone()).await {
+        match agent.reconcile(triggers.clone()).await {
             Ok(true) => {
-                wakes = Wakes::default();
+                triggers = Triggers::default();
                 ready.pass();
             }
             Ok(false) => ready.fail("this node has no Pod CIDR yet"),

@@ -18,47 +18,47 @@ use crate::Error;
 /// Identifies the agent's routes. No routing daemon uses this number.
 const ROUTE_PROTOCOL: &str = "117";
 /// Identifies the agent's iptables rules.
-pub(crate) const COMMENT: &str = "trireme pods";
-/// Starts the names of the proxy's iptables chains.
+pub(crate) const RULE_COMMENT: &str = "trireme pods";
+/// The prefix of the proxy's iptables chain names.
 const PROXY_CHAIN_PREFIX: &str = "TRI-";
 pub(crate) const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 const FILTER_BRIDGED_IPV4: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
 const FILTER_BRIDGED_IPV6: &str = "/proc/sys/net/bridge/bridge-nf-call-ip6tables";
 
-/// A program and the Debian package that has it.
+/// An external command and the Debian package that provides it.
 #[derive(Clone, Copy)]
-pub(crate) struct Program {
+pub(crate) struct Tool {
     name: &'static str,
     package: &'static str,
 }
 
-pub(crate) const IP: Program = Program { name: "ip", package: "iproute2" };
-pub(crate) const BRIDGE: Program = Program { name: "bridge", package: "iproute2" };
-pub(crate) const NFT: Program = Program { name: "nft", package: "nftables" };
-pub(crate) const IPTABLES: Program = Program { name: "iptables", package: "iptables" };
-const MODPROBE: Program = Program { name: "modprobe", package: "kmod" };
+pub(crate) const IP: Tool = Tool { name: "ip", package: "iproute2" };
+pub(crate) const BRIDGE: Tool = Tool { name: "bridge", package: "iproute2" };
+pub(crate) const NFT: Tool = Tool { name: "nft", package: "nftables" };
+pub(crate) const IPTABLES: Tool = Tool { name: "iptables", package: "iptables" };
+const MODPROBE: Tool = Tool { name: "modprobe", package: "kmod" };
 
 /// Replaces a file atomically.
 ///
 /// # Errors
-/// When it can't be written.
+/// The file cannot be written.
 pub fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
-    if std::fs::read_to_string(path).is_ok_and(|present| present == content) {
+    if std::fs::read_to_string(path).is_ok_and(|current| current == content) {
         return Ok(false);
     }
-    let failed = |path: &Path, source| Error::File { path: path.to_owned(), source };
+    let file_error = |path: &Path, source| Error::File { path: path.to_owned(), source };
     if let Some(dir) = path.parent() {
-        std::fs::create_dir_all(dir).map_err(|source| failed(dir, source))?;
+        std::fs::create_dir_all(dir).map_err(|source| file_error(dir, source))?;
     }
     // The runtime ignores files with this extension.
-    let new = PathBuf::from(format!("{}.new", path.display()));
+    let temp_path = PathBuf::from(format!("{}.new", path.display()));
     let write = || -> std::io::Result<()> {
-        let mut file = std::fs::File::create(&new)?;
+        let mut file = std::fs::File::create(&temp_path)?;
         std::io::Write::write_all(&mut file, content.as_bytes())?;
         file.sync_all()?;
-        std::fs::rename(&new, path)
+        std::fs::rename(&temp_path, path)
     };
-    write().map_err(|source| failed(path, source))?;
+    write().map_err(|source| file_error(path, source))?;
     Ok(true)
 }
 
@@ -67,7 +67,7 @@ pub fn write_file(path: &Path, content: &str) -> Result<bool, Error> {
 /// # Errors
 /// A sysctl cannot be set.
 pub async fn enable_forwarding() -> Result<bool, Error> {
-    let forwarding = switch_on("/proc/sys/net/ipv4/ip_forward")?;
+    let forwarding = enable_sysctl("/proc/sys/net/ipv4/ip_forward")?;
     if !load_br_netfilter().await {
         static WARNED: std::sync::Once = std::sync::Once::new();
         WARNED.call_once(|| {
@@ -78,7 +78,7 @@ pub async fn enable_forwarding() -> Result<bool, Error> {
         });
         return Ok(forwarding);
     }
-    Ok(switch_on(FILTER_BRIDGED_IPV4)? || forwarding)
+    Ok(enable_sysctl(FILTER_BRIDGED_IPV4)? || forwarding)
 }
 
 /// Makes the rules apply to all packets between the Pods of this node, which policies depend on.
@@ -86,10 +86,10 @@ pub(crate) async fn require_bridge_filtering() -> Result<(), Error> {
     if !load_br_netfilter().await {
         return Err(Error::NoBridgeFiltering);
     }
-    switch_on(FILTER_BRIDGED_IPV4)?;
+    enable_sysctl(FILTER_BRIDGED_IPV4)?;
     // A kernel without IPv6 has nothing to filter.
     if Path::new(FILTER_BRIDGED_IPV6).exists() {
-        switch_on(FILTER_BRIDGED_IPV6)?;
+        enable_sysctl(FILTER_BRIDGED_IPV6)?;
     }
     Ok(())
 }
@@ -103,12 +103,12 @@ async fn load_br_netfilter() -> bool {
     Path::new(FILTER_BRIDGED_IPV4).exists()
 }
 
-fn switch_on(path: &str) -> Result<bool, Error> {
-    let failed = |source| Error::File { path: path.into(), source };
-    if std::fs::read_to_string(path).map_err(failed)?.trim() == "1" {
+fn enable_sysctl(path: &str) -> Result<bool, Error> {
+    let file_error = |source| Error::File { path: path.into(), source };
+    if std::fs::read_to_string(path).map_err(file_error)?.trim() == "1" {
         return Ok(false);
     }
-    std::fs::write(path, "1").map_err(failed)?;
+    std::fs::write(path, "1").map_err(file_error)?;
     Ok(true)
 }
 
@@ -118,19 +118,19 @@ struct Route {
     gateway: Option<Ipv4Addr>,
 }
 
-/// Makes the agent's routes equal to `wanted`. Another program's route is never replaced; one for a wanted CIDR is an error.
+/// Makes the agent's routes equal to `desired`. A foreign route is never replaced; one for a desired CIDR is an error.
 ///
 /// # Errors
 /// A route cannot be listed, added or removed. The remaining routes are still updated.
-pub async fn set_routes(wanted: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error> {
+pub async fn set_routes(desired: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error> {
     let listing = run(IP, &["-4", "-json", "route", "show", "proto", ROUTE_PROTOCOL], "").await?;
-    let present: Vec<Route> = if listing.trim().is_empty() {
+    let current: Vec<Route> = if listing.trim().is_empty() {
         Vec::new()
     } else {
         serde_json::from_str(&listing)
             .map_err(|error| Error::Failed { command: "ip route show".to_owned(), reason: error.to_string() })?
     };
-    let present: BTreeMap<Cidr, Option<Ipv4Addr>> = present
+    let current: BTreeMap<Cidr, Option<Ipv4Addr>> = current
         .into_iter()
         .filter_map(|route| {
             let range = if route.dst.contains('/') { route.dst } else { format!("{}/32", route.dst) };
@@ -139,16 +139,16 @@ pub async fn set_routes(wanted: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error
         .collect();
     let mut changed = false;
     let mut outcome = Ok(());
-    for range in present.keys().filter(|range| !wanted.contains_key(*range)) {
+    for range in current.keys().filter(|range| !desired.contains_key(*range)) {
         changed = true;
         let range = range.to_string();
         outcome = outcome.and(run(IP, &["route", "delete", &range, "proto", ROUTE_PROTOCOL], "").await.map(drop));
     }
-    for (range, via) in wanted.iter().filter(|(range, via)| present.get(*range) != Some(&Some(**via))) {
+    for (range, via) in desired.iter().filter(|(range, via)| current.get(*range) != Some(&Some(**via))) {
         changed = true;
-        let (is_ours, range, via) = (present.contains_key(range), range.to_string(), via.to_string());
-        if is_ours {
-            // Not `replace`, which would overwrite another program's route for the same CIDR.
+        let (exists, range, via) = (current.contains_key(range), range.to_string(), via.to_string());
+        if exists {
+            // Not `replace`, which would overwrite a foreign route for the same CIDR.
             outcome = outcome.and(run(IP, &["route", "delete", &range, "proto", ROUTE_PROTOCOL], "").await.map(drop));
         }
         let add = ["route", "add", &range, "via", &via, "proto", ROUTE_PROTOCOL];
@@ -160,7 +160,7 @@ pub async fn set_routes(wanted: &BTreeMap<Cidr, Ipv4Addr>) -> Result<bool, Error
 /// Runs an nft script as one transaction.
 ///
 /// # Errors
-/// When nft fails; the table is then as before.
+/// nft failed; the table is then unchanged.
 pub async fn set_rules(script: &str) -> Result<(), Error> {
     run(NFT, &["-f", "-"], script).await.map(drop)
 }
@@ -168,7 +168,7 @@ pub async fn set_rules(script: &str) -> Result<(), Error> {
 /// Lists a table of the `ip` family; `None` if it does not exist.
 ///
 /// # Errors
-/// When nft can't be run.
+/// nft cannot be run.
 pub async fn rules(table: &str) -> Result<Option<String>, Error> {
     list_table("ip", table).await
 }
@@ -184,7 +184,7 @@ pub(crate) async fn list_table(family: &str, table: &str) -> Result<Option<Strin
 /// Accepts these ranges in iptables' FORWARD chain if that drops by default, as Docker configures it.
 ///
 /// # Errors
-/// When iptables fails.
+/// iptables failed.
 pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
     let policy = match run(IPTABLES, &["-w", "-S", "FORWARD"], "").await {
         Ok(rules) => rules,
@@ -204,7 +204,7 @@ pub async fn accept_forwarded(ranges: &[Cidr]) -> Result<bool, Error> {
     for range in ranges {
         let range = range.to_string();
         for direction in ["-s", "-d"] {
-            let rule = [direction, &range, "-m", "comment", "--comment", COMMENT, "-j", "ACCEPT"];
+            let rule = [direction, &range, "-m", "comment", "--comment", RULE_COMMENT, "-j", "ACCEPT"];
             if run(IPTABLES, &[&["-w", "-C", "FORWARD"], &rule[..]].concat(), "").await.is_err() {
                 run(IPTABLES, &[&["-w", "-I", "FORWARD", &position], &rule[..]].concat(), "").await?;
                 changed = true;
@@ -230,15 +230,15 @@ struct Address {
 /// The MTU of the interface with this address.
 ///
 /// # Errors
-/// When ip fails.
+/// `ip` failed.
 pub async fn mtu_of(address: Ipv4Addr) -> Result<Option<u32>, Error> {
     let listing = run(IP, &["-4", "-json", "address", "show"], "").await?;
     let links: Vec<Link> = serde_json::from_str(&listing)
         .map_err(|error| Error::Failed { command: "ip address show".to_owned(), reason: error.to_string() })?;
     let address = address.to_string();
-    let has = |link: &&Link| link.addr_info.iter().any(|info| info.local.as_deref() == Some(&address));
+    let has_address = |link: &&Link| link.addr_info.iter().any(|info| info.local.as_deref() == Some(&address));
     // The loopback's MTU exceeds that of any real interface.
-    Ok(links.iter().find(has).filter(|link| link.ifname != "lo").map(|link| link.mtu))
+    Ok(links.iter().find(has_address).filter(|link| link.ifname != "lo").map(|link| link.mtu))
 }
 
 /// The subnets that this node reaches without a router.
@@ -253,12 +253,12 @@ pub(crate) async fn connected_subnets() -> Result<Vec<Cidr>, Error> {
 }
 
 /// The entries that an iproute2 command lists.
-pub(crate) async fn list(program: Program, args: &[&str]) -> Result<Vec<Value>, Error> {
-    let listing = run(program, &[&["-json"], args].concat(), "").await?;
+pub(crate) async fn list(tool: Tool, args: &[&str]) -> Result<Vec<Value>, Error> {
+    let listing = run(tool, &[&["-json"], args].concat(), "").await?;
     if listing.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let command = format!("{} {}", program.name, args.join(" "));
+    let command = format!("{} {}", tool.name, args.join(" "));
     serde_json::from_str(&listing).map_err(|error| Error::Failed { command, reason: error.to_string() })
 }
 
@@ -267,25 +267,25 @@ pub(crate) fn link_exists(name: &str) -> bool {
     devices.lines().filter_map(|line| line.split_once(':')).any(|(device, _)| device.trim() == name)
 }
 
-pub(crate) async fn run(program: Program, args: &[&str], input: &str) -> Result<String, Error> {
-    let failed = |reason: String| Error::Failed { command: format!("{} {}", program.name, args.join(" ")), reason };
-    let not_run = |source| Error::Command { command: program.name, package: program.package, source };
-    let mut child = Command::new(program.name)
+pub(crate) async fn run(tool: Tool, args: &[&str], input: &str) -> Result<String, Error> {
+    let failed = |reason: String| Error::Failed { command: format!("{} {}", tool.name, args.join(" ")), reason };
+    let spawn_error = |source| Error::Command { command: tool.name, package: tool.package, source };
+    let mut child = Command::new(tool.name)
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn()
-        .map_err(not_run)?;
+        .map_err(spawn_error)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that fails early closes the pipe, and its output has the reason.
+        // A command that fails early closes the pipe, and its output has the reason.
         let _ = stdin.write_all(input.as_bytes()).await;
     }
     let output = tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output())
         .await
         .map_err(|_| failed(format!("timed out after {COMMAND_TIMEOUT:?}")))?
-        .map_err(not_run)?;
+        .map_err(spawn_error)?;
     if output.status.success() {
         Ok(String::from_utf8_lossy(&output.stdout).into_owned())
     } else {

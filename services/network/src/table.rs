@@ -36,15 +36,16 @@ impl Table {
     }
 
     /// Whether the table is known to hold `script`, or to be absent if that is `None`.
-    pub(crate) fn is_current(&self, wanted: Option<&str>) -> bool {
+    pub(crate) fn is_current(&self, desired: Option<&str>) -> bool {
         match &self.state {
             State::Unknown => false,
-            State::Absent => wanted.is_none(),
-            State::Written { script, .. } => wanted == Some(script.as_str()),
+            State::Absent => desired.is_none(),
+            State::Written { script, .. } => desired == Some(script.as_str()),
         }
     }
 
-    /// Deletes the table and runs `script` in one transaction, so that each packet meets either the old or the new rules.
+    /// Deletes the table and runs `script` in one transaction, so that each packet sees either the old or the new
+    /// rules.
     pub(crate) async fn replace(&mut self, script: String) -> Result<(), Error> {
         self.state = State::Unknown;
         // Adding first lets the deletion succeed when there is no table.
@@ -88,7 +89,7 @@ impl Family {
 }
 
 impl fmt::Display for Table {
-    /// As nft commands name it.
+    /// Formats the table as nft commands name it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {}", self.family.keyword(), self.name)
     }

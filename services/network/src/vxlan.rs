@@ -1,6 +1,7 @@
 //! Maintains the node's VXLAN device, with its routes, neighbours and forwarding entries.
 //!
-//! A device's MAC address is derived from its node's address, so nodes exchange nothing and nothing is flooded or learned.
+//! A device's MAC address is derived from its node's address, so nodes exchange nothing and nothing is flooded or
+//! learned.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -10,15 +11,15 @@ use serde_json::Value;
 use crate::Error;
 use crate::overlay::{Tunnel, VXLAN_ID, VXLAN_OVERHEAD, VXLAN_PORT};
 use crate::plan::Settings;
-use crate::system::{self, BRIDGE, IP, Program, run};
+use crate::system::{self, BRIDGE, IP, Tool, run};
 
 const ETHERNET_MTU: u32 = 1500;
 /// The kernel's limit on an interface's name.
-const LONGEST_NAME: usize = 15;
+const MAX_NAME_LEN: usize = 15;
 
-/// `trx`, or `trx-INSTANCE`.
+/// The device's name: `trx`, or `trx-INSTANCE`.
 pub(crate) fn device(settings: &Settings) -> String {
-    settings.name.replacen("trireme", "trx", 1).chars().take(LONGEST_NAME).collect()
+    settings.name.replacen("trireme", "trx", 1).chars().take(MAX_NAME_LEN).collect()
 }
 
 /// The largest packet that fits into the tunnel.
@@ -39,23 +40,24 @@ pub(crate) async fn apply(device: &str, tunnel: &Tunnel, mtu: u32) -> Result<boo
     let created = ensure_device(device, tunnel, mtu).await?;
     let peers = tunnel.peers();
 
-    let wanted = peers.iter().map(|peer| (mac(*peer), peer.to_string())).collect();
-    let present = entries(BRIDGE, &["fdb", "show", "dev", device], "mac", "dst").await?;
-    let forwarding = changes(&present, &wanted, |verb, mac, peer| format!("fdb {verb} {mac} dev {device} dst {peer}"));
-    batch(BRIDGE, &forwarding).await?;
+    let desired = peers.iter().map(|peer| (mac(*peer), peer.to_string())).collect();
+    let current = list_entries(BRIDGE, &["fdb", "show", "dev", device], "mac", "dst").await?;
+    let forwarding =
+        diff_commands(&current, &desired, |verb, mac, peer| format!("fdb {verb} {mac} dev {device} dst {peer}"));
+    run_batch(BRIDGE, &forwarding).await?;
 
-    let wanted = peers.iter().map(|peer| (peer.to_string(), mac(*peer))).collect();
-    let present = entries(IP, &["-4", "neighbour", "show", "dev", device], "dst", "lladdr").await?;
-    let mut commands = changes(&present, &wanted, |verb, peer, mac| match verb {
+    let desired = peers.iter().map(|peer| (peer.to_string(), mac(*peer))).collect();
+    let current = list_entries(IP, &["-4", "neighbour", "show", "dev", device], "dst", "lladdr").await?;
+    let mut commands = diff_commands(&current, &desired, |verb, peer, mac| match verb {
         "add" => format!("neighbour add {peer} dev {device} lladdr {mac} nud permanent"),
         _ => format!("neighbour delete {peer} dev {device}"),
     });
-    let wanted = tunnel.routes.iter().map(|(range, peer)| (range.to_string(), peer.to_string())).collect();
-    let present = entries(IP, &["-4", "route", "show", "dev", device], "dst", "gateway").await?;
-    commands.extend(changes(&present, &wanted, |verb, range, peer| {
+    let desired = tunnel.routes.iter().map(|(range, peer)| (range.to_string(), peer.to_string())).collect();
+    let current = list_entries(IP, &["-4", "route", "show", "dev", device], "dst", "gateway").await?;
+    commands.extend(diff_commands(&current, &desired, |verb, range, peer| {
         format!("route {verb} {range} via {peer} dev {device} onlink")
     }));
-    batch(IP, &commands).await?;
+    run_batch(IP, &commands).await?;
     Ok(created || !forwarding.is_empty() || !commands.is_empty())
 }
 
@@ -83,7 +85,7 @@ async fn ensure_device(device: &str, tunnel: &Tunnel, mtu: u32) -> Result<bool, 
         format!("address add {address}/32 dev {device}"),
         format!("link set {device} up"),
     ];
-    batch(IP, &commands).await.map(|()| true)
+    run_batch(IP, &commands).await.map(|()| true)
 }
 
 fn mac(address: Ipv4Addr) -> String {
@@ -92,26 +94,26 @@ fn mac(address: Ipv4Addr) -> String {
 }
 
 /// Lists kernel entries as pairs of two of their fields.
-async fn entries(program: Program, args: &[&str], key: &str, value: &str) -> Result<BTreeMap<String, String>, Error> {
+async fn list_entries(tool: Tool, args: &[&str], key: &str, value: &str) -> Result<BTreeMap<String, String>, Error> {
     let text = |entry: &Value, field: &str| entry[field].as_str().unwrap_or_default().to_owned();
-    Ok(system::list(program, args).await?.iter().map(|entry| (text(entry, key), text(entry, value))).collect())
+    Ok(system::list(tool, args).await?.iter().map(|entry| (text(entry, key), text(entry, value))).collect())
 }
 
-/// The `delete` and `add` commands that turn `present` into `wanted`.
-fn changes(
-    present: &BTreeMap<String, String>,
-    wanted: &BTreeMap<String, String>,
+/// The `delete` and `add` commands that turn `current` into `desired`.
+fn diff_commands(
+    current: &BTreeMap<String, String>,
+    desired: &BTreeMap<String, String>,
     command: impl Fn(&str, &str, &str) -> String,
 ) -> Vec<String> {
-    let (present, wanted): (BTreeSet<_>, BTreeSet<_>) = (present.iter().collect(), wanted.iter().collect());
-    let deletions = present.difference(&wanted).map(|(key, value)| command("delete", key, value));
-    deletions.chain(wanted.difference(&present).map(|(key, value)| command("add", key, value))).collect()
+    let (current, desired): (BTreeSet<_>, BTreeSet<_>) = (current.iter().collect(), desired.iter().collect());
+    let deletions = current.difference(&desired).map(|(key, value)| command("delete", key, value));
+    deletions.chain(desired.difference(&current).map(|(key, value)| command("add", key, value))).collect()
 }
 
-/// Runs all commands, also after one has failed.
-async fn batch(program: Program, commands: &[String]) -> Result<(), Error> {
+/// Runs all commands, even if one fails.
+async fn run_batch(tool: Tool, commands: &[String]) -> Result<(), Error> {
     if commands.is_empty() {
         return Ok(());
     }
-    run(program, &["-force", "-batch", "-"], &(commands.join("\n") + "\n")).await.map(drop)
+    run(tool, &["-force", "-batch", "-"], &(commands.join("\n") + "\n")).await.map(drop)
 }

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use actix::{Actor, AtomicResponse, Context, Handler, Message, WrapFuture as _};
 use tokio::sync::Mutex;
-use trireme_client::Wakes;
+use trireme_client::Triggers;
 use trireme_service::actor::{self, Address, Limits};
 
 use crate::Error;
@@ -20,8 +20,8 @@ pub struct SyncActor(Rc<Mutex<Syncer>>);
 #[rtype(result = "Result<usize, Error>")]
 pub struct SyncRules {
     /// The causes of the sync.
-    pub wakes: Wakes,
-    /// Another program has changed the rules, so all are written again.
+    pub wakes: Triggers,
+    /// Another process has changed the rules, so all are written again.
     pub rewrite: bool,
 }
 
@@ -49,7 +49,7 @@ impl Handler<SyncRules> for SyncActor {
         let sync = async move {
             let mut syncer = syncer.lock().await;
             if rewrite {
-                syncer.distrust();
+                syncer.force_rewrite();
             }
             syncer.sync(&wakes).await
         };

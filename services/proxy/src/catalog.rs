@@ -9,7 +9,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use parking_lot::Mutex;
 use trireme_client::{Change, Object as _, ObjectKey};
 
-use crate::view::SERVICE_NAME;
+use crate::view::SERVICE_NAME_LABEL;
 
 /// A Service's namespace and name.
 pub(crate) type ServiceName = Arc<(String, String)>;
@@ -24,21 +24,21 @@ pub(crate) struct Group {
 
 /// Follows the informers' events. Like their stores, it outlives a restart of the sync actor. Clones share it.
 ///
-/// The stores cannot serve instead: they are ahead of the events, which may be merged so that an object that was read from
-/// a store is never reported as deleted.
+/// The stores cannot be used instead: they are ahead of the events, and events may be merged, so an object that was
+/// read from a store might never be reported as deleted.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Catalog(Arc<Mutex<Groups>>);
 
 #[derive(Debug, Default)]
 struct Groups {
-    all: BTreeMap<ServiceName, Group>,
+    by_name: BTreeMap<ServiceName, Group>,
     changed: BTreeSet<ServiceName>,
     /// The Service of each slice. A deletion has the slice's last state, whose label may differ.
     owners: BTreeMap<ObjectKey, String>,
 }
 
 impl Catalog {
-    pub(crate) fn of(services: Vec<Arc<Service>>, slices: Vec<Arc<EndpointSlice>>) -> Self {
+    pub(crate) fn from_objects(services: Vec<Arc<Service>>, slices: Vec<Arc<EndpointSlice>>) -> Self {
         let catalog = Self::default();
         services.into_iter().for_each(|service| catalog.record_service(Change::Added(service)));
         slices.into_iter().for_each(|slice| catalog.record_slice(Change::Added(slice)));
@@ -59,7 +59,7 @@ impl Catalog {
         groups.edit(&slice.metadata, previous_owner.as_ref(), |group| {
             group.slices.retain(|other| other.metadata.name != *name);
         });
-        let owner = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME));
+        let owner = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME_LABEL));
         let Some(owner) = owner.filter(|_| !matches!(change, Change::Deleted(_))) else { return };
         groups.owners.insert(key, owner.clone());
         groups.edit(&slice.metadata, Some(owner), |group| {
@@ -68,14 +68,14 @@ impl Catalog {
         });
     }
 
-    /// The groups that have changed since the last call, or all of them. A group that is gone is empty.
+    /// The groups that have changed since the last call, or all of them. A deleted group is empty.
     pub(crate) fn take(&self, all: bool) -> BTreeMap<ServiceName, Group> {
         let mut groups = self.0.lock();
         let changed = std::mem::take(&mut groups.changed);
         if all {
-            return groups.all.clone();
+            return groups.by_name.clone();
         }
-        changed.into_iter().map(|name| (name.clone(), groups.all.get(&name).cloned().unwrap_or_default())).collect()
+        changed.into_iter().map(|name| (name.clone(), groups.by_name.get(&name).cloned().unwrap_or_default())).collect()
     }
 }
 
@@ -83,10 +83,10 @@ impl Groups {
     fn edit(&mut self, object: &ObjectMeta, service: Option<&String>, edit: impl FnOnce(&mut Group)) {
         let Some(service) = service else { return };
         let name = Arc::new((object.namespace.clone().unwrap_or_default(), service.clone()));
-        let group = self.all.entry(name.clone()).or_default();
+        let group = self.by_name.entry(name.clone()).or_default();
         edit(group);
         if group.service.is_none() && group.slices.is_empty() {
-            self.all.remove(&name);
+            self.by_name.remove(&name);
         }
         self.changed.insert(name);
     }

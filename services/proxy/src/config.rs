@@ -101,14 +101,14 @@ impl Args {
             return Err(Error::Flag { flag: "nftables-masquerade-bit", value, reason: "must be 0 to 31".to_owned() });
         }
         if !self.table_suffix.chars().all(|c| c.is_ascii_alphanumeric() || c == '-' || c == '_') {
-            let reason = "letters, digits, - and _ only".to_owned();
+            let reason = "must contain only letters, digits, - and _".to_owned();
             return Err(Error::Flag { flag: "table-suffix", value: self.table_suffix.clone(), reason });
         }
-        let named = self.nodeport_addresses.iter().map(String::as_str).filter(|text| !text.is_empty());
-        let node_ports = match (named.collect::<Vec<_>>().as_slice(), mode) {
+        let addresses = self.nodeport_addresses.iter().map(String::as_str).filter(|text| !text.is_empty());
+        let node_ports = match (addresses.collect::<Vec<_>>().as_slice(), mode) {
             (["primary"], _) | ([], Mode::Nftables) => NodePorts::Primary,
-            ([] | ["all"], _) => NodePorts::Within(cidrs("nodeport-addresses", &["0.0.0.0/0".to_owned()])?),
-            _ => NodePorts::Within(cidrs("nodeport-addresses", &self.nodeport_addresses)?),
+            ([] | ["all"], _) => NodePorts::Within(parse_cidrs("nodeport-addresses", &["0.0.0.0/0".to_owned()])?),
+            _ => NodePorts::Within(parse_cidrs("nodeport-addresses", &self.nodeport_addresses)?),
         };
         Ok(Options {
             table: match self.table_suffix.as_str() {
@@ -117,14 +117,14 @@ impl Args {
             },
             masquerade_mark: 1 << self.nftables_masquerade_bit,
             masquerade_all: self.masquerade_all,
-            cluster_cidrs: cidrs("cluster-cidr", &self.cluster_cidr)?,
+            cluster_cidrs: parse_cidrs("cluster-cidr", &self.cluster_cidr)?,
             node_ports,
         })
     }
 }
 
 /// Parses a list of CIDRs and returns the IPv4 ones.
-fn cidrs(flag: &'static str, values: &[String]) -> Result<Vec<Cidr>, Error> {
+fn parse_cidrs(flag: &'static str, values: &[String]) -> Result<Vec<Cidr>, Error> {
     let mut out = Vec::new();
     for value in values.iter().filter(|value| !value.is_empty() && !value.contains(':')) {
         out.push(value.parse().map_err(|reason| Error::Flag { flag, value: value.clone(), reason })?);
@@ -136,12 +136,12 @@ fn cidrs(flag: &'static str, values: &[String]) -> Result<Vec<Cidr>, Error> {
 mod tests {
     use super::*;
 
-    fn options(flags: &[&str]) -> Result<Options, Error> {
-        Args::parse_from(std::iter::once("trireme-proxy").chain(flags.iter().copied())).options()
+    fn options(parses_flags: &[&str]) -> Result<Options, Error> {
+        Args::parse_from(std::iter::once("trireme-proxy").chain(parses_flags.iter().copied())).options()
     }
 
     #[test]
-    fn flags() {
+    fn parses_flags() {
         let parsed =
             options(&["--cluster-cidr=10.244.0.0/16,fd00::/64", "--table-suffix=n1", "--masquerade-all=true"]).unwrap();
         assert_eq!(parsed.table, "kube-proxy-n1");
@@ -154,7 +154,7 @@ mod tests {
         let rules = |flag: &str| crate::plan::base(&options(&[flag]).unwrap());
         assert_eq!(rules("--nodeport-addresses=fd00::/64"), rules("--nodeport-addresses=all"));
         let within = options(&["--nodeport-addresses=10.0.0.0/8"]).unwrap();
-        assert!(matches!(within.node_ports, NodePorts::Within(cidrs) if cidrs.len() == 1));
+        assert!(matches!(within.node_ports, NodePorts::Within(ranges) if ranges.len() == 1));
     }
 
     #[test]

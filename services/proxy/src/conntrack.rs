@@ -1,12 +1,12 @@
 //! Removes stale UDP conntrack entries.
 //!
-//! A UDP flow never closes, so the kernel keeps translating it as it did its first packet: to an endpoint that is gone, or not
-//! at all if the Service had no endpoint then.
+//! A UDP flow never closes, so the kernel keeps translating it as it did its first packet: to an endpoint that has
+//! since been removed, or not at all if the Service had no endpoint then.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use crate::choice::Choice;
+use crate::usable_endpoints::UsableEndpoints;
 use crate::view::{NodeView, Protocol, ServicePort};
 use crate::{Error, tool};
 
@@ -21,7 +21,7 @@ pub struct Flow {
     pub target: (Ipv4Addr, u16),
 }
 
-/// The addresses of UDP service ports, with the endpoints that may answer.
+/// The addresses of UDP service ports, with the endpoints that may respond.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UdpServices {
     pub(crate) addresses: BTreeMap<(Ipv4Addr, u16), BTreeSet<(Ipv4Addr, u16)>>,
@@ -33,13 +33,13 @@ impl UdpServices {
     pub fn new(ports: &[ServicePort], node: &NodeView) -> Self {
         let mut addresses: BTreeMap<_, BTreeSet<_>> = BTreeMap::new();
         for port in ports.iter().filter(|port| port.name.protocol == Protocol::Udp) {
-            let choice = Choice::new(port, node);
-            let endpoints: BTreeSet<_> = choice.cluster.into_iter().chain(choice.local).collect();
-            let own =
+            let usable = UsableEndpoints::new(port, node);
+            let endpoints: BTreeSet<_> = usable.cluster.into_iter().chain(usable.local).collect();
+            let service_ips =
                 std::iter::once(port.cluster_ip).chain(port.external_ips.clone()).chain(port.load_balancer_ips.clone());
-            let at_nodes =
+            let node_ports =
                 port.node_port.into_iter().flat_map(|number| node.addresses.iter().map(move |ip| (*ip, number)));
-            for address in own.map(|ip| (ip, port.port)).chain(at_nodes) {
+            for address in service_ips.map(|ip| (ip, port.port)).chain(node_ports) {
                 addresses.entry(address).or_default().extend(&endpoints);
             }
         }
@@ -55,19 +55,19 @@ impl UdpServices {
     /// The flows that lead to no current endpoint, although their service port has one.
     #[must_use]
     pub fn stale(&self, flows: &[Flow]) -> Vec<Flow> {
-        let stale = |flow: &&Flow| {
+        let is_stale = |flow: &&Flow| {
             self.addresses
                 .get(&flow.destination)
                 .is_some_and(|endpoints| !endpoints.is_empty() && !endpoints.contains(&flow.target))
         };
-        flows.iter().filter(stale).copied().collect()
+        flows.iter().filter(is_stale).copied().collect()
     }
 }
 
 /// Removes the stale entries and returns their number.
 ///
 /// # Errors
-/// When conntrack can't be run.
+/// conntrack cannot be run.
 pub async fn clean(services: &UdpServices) -> Result<usize, Error> {
     if services.is_empty() {
         return Ok(0);
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn which_entries_are_stale() {
+    fn detects_stale_entries() {
         let flows: Vec<Flow> = [TRANSLATED, UNTRANSLATED, "garbage"].iter().filter_map(|line| parse(line)).collect();
         assert_eq!(flows.len(), 2);
         assert_eq!(flows[0].target, ("10.244.0.9".parse().unwrap(), 1053));

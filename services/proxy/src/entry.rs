@@ -2,19 +2,19 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, complain};
+use trireme_service::{Harness, report_startup_error};
 
 use crate::{Args, Error};
 
 /// Parses the command line and runs the service as this process.
 pub fn main() -> ExitCode {
-    let args = match trireme_service::parse().map_err(Error::from).and_then(Args::completed) {
+    let args = match trireme_service::parse().map_err(Error::from).and_then(Args::with_config_file) {
         Ok(args) => args,
-        Err(error) => return complain("proxy", &error.into()),
+        Err(error) => return report_startup_error("proxy", &error.into()),
     };
     let node = match args.check().and_then(|()| args.node_name()) {
         Ok(node) => node,
-        Err(error) => return complain("proxy", &error.into()),
+        Err(error) => return report_startup_error("proxy", &error.into()),
     };
     let harness = Harness::new("proxy", args.common().clone()).instance(node);
     harness.run(|context| crate::run(args, context))

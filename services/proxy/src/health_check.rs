@@ -31,21 +31,28 @@ pub(crate) struct Check {
     local_endpoints: usize,
 }
 
-pub(crate) fn plan(services: &[Arc<Service>], ports: &[ServicePort], node: &NodeView, at: &NodePorts) -> Checks {
-    let addresses = match at {
+pub(crate) fn plan(
+    services: &[Arc<Service>],
+    ports: &[ServicePort],
+    node: &NodeView,
+    node_ports: &NodePorts,
+) -> Checks {
+    let addresses = match node_ports {
         NodePorts::Primary => node.addresses.as_slice(),
         NodePorts::Within(_) => &[Ipv4Addr::UNSPECIFIED],
     };
     let mut checks = Checks::new();
     for service in services {
-        let number = service.spec.as_ref().and_then(|spec| u16::try_from(spec.health_check_node_port?).ok());
-        let Some(number) = number.filter(|number| *number != 0) else { continue };
+        let node_port = service.spec.as_ref().and_then(|spec| u16::try_from(spec.health_check_node_port?).ok());
+        let Some(node_port) = node_port.filter(|node_port| *node_port != 0) else { continue };
         let key = service.key();
-        let own = ports.iter().filter(|port| port.name.namespace == key.namespace && port.name.service == key.name);
-        let endpoints = own.flat_map(|port| &port.endpoints).filter(|(_, endpoint)| endpoint.local && endpoint.ready);
+        let matching =
+            ports.iter().filter(|port| port.name.namespace == key.namespace && port.name.service == key.name);
+        let endpoints =
+            matching.flat_map(|port| &port.endpoints).filter(|(_, endpoint)| endpoint.local && endpoint.ready);
         let pods: BTreeSet<Ipv4Addr> = endpoints.map(|((address, _), _)| *address).collect();
         let check = Check { service: key.clone(), local_endpoints: pods.len() };
-        checks.extend(addresses.iter().map(|address| (SocketAddr::from((*address, number)), check.clone())));
+        checks.extend(addresses.iter().map(|address| (SocketAddr::from((*address, node_port)), check.clone())));
     }
     checks
 }
@@ -65,9 +72,9 @@ impl Server {
         let mut tasks = JoinSet::new();
         let mut listeners: BTreeMap<SocketAddr, AbortHandle> = BTreeMap::new();
         loop {
-            let wanted = self.checks.borrow_and_update().clone();
-            listeners.extract_if(.., |address, _| !wanted.contains_key(address)).for_each(|(_, task)| task.abort());
-            for address in wanted.into_keys() {
+            let desired = self.checks.borrow_and_update().clone();
+            listeners.extract_if(.., |address, _| !desired.contains_key(address)).for_each(|(_, task)| task.abort());
+            for address in desired.into_keys() {
                 listeners.entry(address).or_insert_with(|| tasks.spawn(self.clone().listen(address)));
             }
             while tasks.try_join_next().is_some() {}
@@ -108,7 +115,7 @@ impl Server {
     }
 }
 
-/// As kube-proxy's, for any path.
+/// Builds the same response as kube-proxy, for any path.
 fn response(Check { service, local_endpoints }: &Check, is_proxy_healthy: bool) -> String {
     let status = if *local_endpoints > 0 && is_proxy_healthy { "200 OK" } else { "503 Service Unavailable" };
     let body = json!({

@@ -15,8 +15,8 @@ pub(crate) async fn restore(script: &str) -> Result<(), Error> {
     run("iptables-restore", &["--wait", "--noflush"], script).await.map(drop)
 }
 
-async fn run(program: &'static str, args: &[&str], input: &str) -> Result<String, Error> {
-    let output = tool::run(program, args, input, tool::TIMEOUT).await.map_err(|error| match error.kind() {
+async fn run(binary: &'static str, args: &[&str], input: &str) -> Result<String, Error> {
+    let output = tool::run(binary, args, input, tool::TIMEOUT).await.map_err(|error| match error.kind() {
         std::io::ErrorKind::TimedOut => Error::Iptables(error.to_string()),
         _ => Error::NoIptables(error),
     })?;
@@ -48,26 +48,26 @@ fn parse(saved: &str, prefix: &str) -> Tables {
     tables
 }
 
-/// The script that turns `present` into `wanted`; empty if they are equal.
-pub(crate) fn update(present: &Tables, wanted: &Tables) -> String {
-    let changed = present.iter().zip(wanted).filter(|(present, wanted)| present != wanted);
-    changed.map(|((name, present), (_, wanted))| format!("*{name}\n{}COMMIT\n", commands(present, wanted))).collect()
+/// The script that turns `current` into `desired`; empty if they are equal.
+pub(crate) fn update_script(current: &Tables, desired: &Tables) -> String {
+    let changed = current.iter().zip(desired).filter(|(current, desired)| current != desired);
+    changed.map(|((name, current), (_, desired))| format!("*{name}\n{}COMMIT\n", commands(current, desired))).collect()
 }
 
-fn commands(present: &Table, wanted: &Table) -> String {
+fn commands(current: &Table, desired: &Table) -> String {
     let changed: Vec<_> =
-        wanted.chains.iter().filter(|(name, rules)| present.chains.get(*name) != Some(rules)).collect();
-    let obsolete: Vec<_> = present.chains.keys().filter(|name| !wanted.chains.contains_key(*name)).collect();
+        desired.chains.iter().filter(|(name, rules)| current.chains.get(*name) != Some(rules)).collect();
+    let obsolete: Vec<_> = current.chains.keys().filter(|name| !desired.chains.contains_key(*name)).collect();
     let mut script = String::new();
     // A declaration creates the chain or flushes it.
     for name in changed.iter().map(|(name, _)| name).chain(&obsolete) {
         let _ = writeln!(script, ":{name} - [0:0]");
     }
-    if present.hooks != wanted.hooks {
-        for hook in &present.hooks {
+    if current.hooks != desired.hooks {
+        for hook in &current.hooks {
             let _ = writeln!(script, "-D {hook}");
         }
-        for hook in &wanted.hooks {
+        for hook in &desired.hooks {
             let _ = writeln!(script, "-I {hook}");
         }
     }
@@ -92,7 +92,7 @@ mod tests {
                      *nat\n:OUTPUT ACCEPT [4:240]\n:DOCKER - [0:0]\n:TRI-AA-SERVICES - [0:0]\n\
                      -A OUTPUT -j TRI-AA-SERVICES\n-A OUTPUT -j DOCKER\n-A TRI-AA-SERVICES -j RETURN\nCOMMIT\n";
         let expected = "*nat\n:TRI-AA-SERVICES - [0:0]\n-D OUTPUT -j TRI-AA-SERVICES\n-X TRI-AA-SERVICES\nCOMMIT\n";
-        assert_eq!(update(&parse(saved, "TRI-AA-"), &empty()), expected);
-        assert_eq!(update(&parse(saved, "TRI-CC-"), &empty()), "");
+        assert_eq!(update_script(&parse(saved, "TRI-AA-"), &empty()), expected);
+        assert_eq!(update_script(&parse(saved, "TRI-CC-"), &empty()), "");
     }
 }

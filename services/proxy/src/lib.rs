@@ -1,8 +1,8 @@
 //! Replaces kube-proxy: implements Services on a node, as nftables or iptables rules.
 //!
-//! [`view`] turns Services and EndpointSlices into service ports with endpoints, and [`plan`] turns those into the rules of
-//! either [`Mode`]. Both are pure. [`sync`] applies the difference to the kernel's rules, and [`conntrack`] removes stale UDP
-//! entries. Only the Services that have changed are planned again.
+//! [`view`] turns Services and EndpointSlices into service ports with endpoints, and [`plan`] turns those into the
+//! rules of either [`Mode`]. Both are pure. [`sync`] applies the difference to the kernel's rules, and [`conntrack`]
+//! removes stale UDP entries. Only the Services that have changed are planned again.
 //!
 //! One supervised actor owns the [`sync::Syncer`]. A scheduler runs it after each change, at most once per
 //! `--nftables-min-sync-period`, and has it compare the kernel's rules with its own every `--nftables-sync-period`.
@@ -14,7 +14,6 @@
 
 pub mod actor;
 mod catalog;
-mod choice;
 mod config;
 pub mod conntrack;
 mod entry;
@@ -30,6 +29,7 @@ mod schedule;
 pub mod sync;
 mod tamper;
 mod tool;
+mod usable_endpoints;
 pub mod view;
 
 pub use config::Args;

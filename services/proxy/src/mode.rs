@@ -1,4 +1,4 @@
-//! The proxy modes, and each one's way of changing the kernel's rules.
+//! The proxy modes, and how each one changes the kernel's rules.
 
 use std::fmt;
 
@@ -19,9 +19,9 @@ pub enum Mode {
     Iptables,
 }
 
-/// What the next script must know about the rules in the kernel.
+/// The state of the rules in the kernel, from which the next script is derived.
 #[derive(Debug)]
-pub(crate) enum Written {
+pub(crate) enum AppliedRules {
     /// The plan records its own changes.
     Nftables,
     Iptables(Tables),
@@ -43,31 +43,31 @@ impl Mode {
         }
     }
 
-    /// The script that leads from `present` to the plan; empty if they are equal. Without `present`, it replaces whatever
-    /// the kernel has.
+    /// The script that leads from `current` to the plan; empty if they are equal. Without `current`, it replaces
+    /// whatever the kernel has.
     pub(crate) async fn script(
         self,
         plan: &mut Plan,
-        present: Option<Written>,
+        current: Option<AppliedRules>,
         options: &Options,
-    ) -> Result<(String, Written), Error> {
+    ) -> Result<(String, AppliedRules), Error> {
         let (before, after) = plan.take_rule_changes();
         let table = &options.table;
-        let present = match (self, present) {
-            (Self::Nftables, Some(_)) => return Ok((ruleset::update(table, &before, &after), Written::Nftables)),
+        let current = match (self, current) {
+            (Self::Nftables, Some(_)) => return Ok((ruleset::update(table, &before, &after), AppliedRules::Nftables)),
             (Self::Nftables, None) => {
-                return Ok((ruleset::rewrite(table, &plan::base(options), &plan.ruleset()), Written::Nftables));
+                return Ok((ruleset::rewrite(table, &plan::base(options), &plan.ruleset()), AppliedRules::Nftables));
             }
-            (Self::Iptables, Some(Written::Iptables(present))) => present,
+            (Self::Iptables, Some(AppliedRules::Iptables(current))) => current,
             (Self::Iptables, _) => iptables::read(&prefix(options)).await?,
         };
-        let wanted = plan::iptables::render(&plan.routing(options), options);
-        Ok((iptables::update(&present, &wanted), Written::Iptables(wanted)))
+        let desired = plan::iptables::render(&plan.routing(options), options);
+        Ok((iptables::update_script(&current, &desired), AppliedRules::Iptables(desired)))
     }
 
     /// Runs a script from [`Mode::script`].
     pub(crate) async fn apply(self, script: &str, is_rewrite: bool) -> Result<(), Error> {
-        let (name, failures) = match self {
+        let (name, failure_metric) = match self {
             Self::Nftables => ("nft transaction", "kubeproxy_sync_proxy_rules_nftables_sync_failures_total"),
             Self::Iptables => ("iptables-restore", "kubeproxy_sync_proxy_rules_iptables_restore_failures_total"),
         };
@@ -80,7 +80,7 @@ impl Mode {
         };
         if let Err(error) = &result {
             span.fail(error.to_string());
-            metrics::counter!(failures).increment(1);
+            metrics::counter!(failure_metric).increment(1);
         }
         result
     }
@@ -89,7 +89,9 @@ impl Mode {
     pub(crate) async fn listing(self, options: &Options) -> Result<String, Error> {
         match self {
             Self::Nftables => nft::listing(&options.table).await,
-            Self::Iptables => Ok(iptables::update(&plan::iptables::empty(), &iptables::read(&prefix(options)).await?)),
+            Self::Iptables => {
+                Ok(iptables::update_script(&plan::iptables::empty(), &iptables::read(&prefix(options)).await?))
+            }
         }
     }
 
@@ -107,7 +109,7 @@ impl Mode {
 }
 
 async fn remove_chains(options: &Options) -> Result<(), Error> {
-    let script = iptables::update(&iptables::read(&prefix(options)).await?, &plan::iptables::empty());
+    let script = iptables::update_script(&iptables::read(&prefix(options)).await?, &plan::iptables::empty());
     if script.is_empty() { Ok(()) } else { iptables::restore(&script).await }
 }
 

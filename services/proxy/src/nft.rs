@@ -18,7 +18,7 @@ pub async fn transaction(script: &str) -> Result<(), Error> {
 /// Lists the table without the state that traffic changes: counters and the elements of dynamic sets.
 ///
 /// # Errors
-/// When there is no such table, or nft can't be run.
+/// The table does not exist, or nft cannot be run.
 pub async fn listing(table: &str) -> Result<String, Error> {
     let text = run(&["--stateless", "list", "table", "ip", table], "").await?;
     Ok(without_dynamic_elements(&text))
@@ -41,10 +41,10 @@ pub(crate) fn size(listing: &str) -> usize {
     size
 }
 
-/// Whether nft works here.
+/// Checks that nft works on this host.
 ///
 /// # Errors
-/// When it does not.
+/// nft cannot be run, or fails.
 pub async fn probe() -> Result<(), Error> {
     run(&["list", "tables"], "").await.map(drop)
 }
@@ -80,17 +80,17 @@ fn without_dynamic_elements(listing: &str) -> String {
     let mut out = String::with_capacity(listing.len());
     let (mut in_dynamic, mut in_elements) = (false, false);
     for line in listing.lines() {
-        let word = line.trim_start();
-        if word.starts_with("set ") || word.starts_with("map ") || word.starts_with("chain ") {
+        let trimmed = line.trim_start();
+        if trimmed.starts_with("set ") || trimmed.starts_with("map ") || trimmed.starts_with("chain ") {
             (in_dynamic, in_elements) = (false, false);
         }
-        in_dynamic |= word.starts_with("flags") && word.contains("dynamic");
-        in_elements |= word.starts_with("elements = {");
+        in_dynamic |= trimmed.starts_with("flags") && trimmed.contains("dynamic");
+        in_elements |= trimmed.starts_with("elements = {");
         if !(in_dynamic && in_elements) {
             out.push_str(line);
             out.push('\n');
         }
-        in_elements &= !word.contains('}');
+        in_elements &= !trimmed.contains('}');
     }
     out
 }
@@ -107,7 +107,7 @@ pub struct Monitor {
 
 /// An event of the [`Monitor`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seen {
+pub enum MonitorEvent {
     /// A transaction touched the table.
     Transaction,
     /// The monitor has stopped, or has missed transactions.
@@ -118,7 +118,7 @@ impl Monitor {
     /// Starts watching.
     ///
     /// # Errors
-    /// When nft can't be run.
+    /// nft cannot be run.
     pub fn start(table: &str) -> Result<Self, Error> {
         let mut child = Command::new("nft")
             .args(["monitor"])
@@ -128,23 +128,23 @@ impl Monitor {
             .kill_on_drop(true)
             .spawn()
             .map_err(Error::NoNft)?;
-        let stdout = child.stdout.take().ok_or_else(|| Error::Nft("no output of nft monitor".to_owned()))?;
+        let stdout = child.stdout.take().ok_or_else(|| Error::Nft("nft monitor has no stdout".to_owned()))?;
         Ok(Self { lines: BufReader::new(stdout).lines(), _child: child, touched: false, table: table.to_owned() })
     }
 
     /// Waits for the next event. Cancel-safe.
-    pub async fn next(&mut self) -> Seen {
+    pub async fn next(&mut self) -> MonitorEvent {
         loop {
             let line = match self.lines.next_line().await {
                 Ok(Some(line)) => line,
-                Ok(None) | Err(_) => return Seen::Lost,
+                Ok(None) | Err(_) => return MonitorEvent::Lost,
             };
             if line.starts_with("# ERROR") {
-                return Seen::Lost;
+                return MonitorEvent::Lost;
             }
             if line.starts_with("# new generation") {
                 if std::mem::take(&mut self.touched) {
-                    return Seen::Transaction;
+                    return MonitorEvent::Transaction;
                 }
             } else {
                 self.touched |= touches(&line, &self.table);
@@ -157,16 +157,22 @@ impl Monitor {
 fn touches(line: &str, table: &str) -> bool {
     let mut words = line.split_whitespace();
     let (Some(_), Some(kind)) = (words.next(), words.next()) else { return false };
-    let (Some("ip"), Some(of)) = (words.next(), words.next()) else { return false };
-    of == table && !(kind == "element" && words.next().is_some_and(|set| set.starts_with("affinity-")))
+    let (Some("ip"), Some(name)) = (words.next(), words.next()) else { return false };
+    name == table && !(kind == "element" && words.next().is_some_and(|set| set.starts_with("affinity-")))
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MonitorEvent`")]
+pub type Seen = MonitorEvent;
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn which_lines_touch_the_table() {
+    fn detects_lines_that_touch_the_table() {
         assert!(touches("delete table ip kube-proxy", "kube-proxy"));
         assert!(touches("add rule ip kube-proxy services ip daddr 1.2.3.4 drop", "kube-proxy"));
         assert!(touches("delete element ip kube-proxy cluster-ips { 10.96.0.1 }", "kube-proxy"));

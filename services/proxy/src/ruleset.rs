@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 pub struct Ruleset {
     /// Rules by chain.
     pub chains: BTreeMap<String, Vec<String>>,
-    /// Sets that packets fill (session affinity), with their definitions.
+    /// Sets that traffic populates (session affinity), with their definitions.
     pub dynamic_sets: BTreeMap<String, String>,
     /// Elements by set or map: key, and value if it is a map.
     pub elements: BTreeMap<&'static str, BTreeMap<String, String>>,
@@ -26,35 +26,36 @@ impl Ruleset {
     }
 
     /// Adds a chain.
-    pub(crate) fn chain(&mut self, name: &str, rules: Vec<String>) {
+    pub(crate) fn add_chain(&mut self, name: &str, rules: Vec<String>) {
         self.chains.insert(name.to_owned(), rules);
     }
 }
 
-/// A script that replaces the table with `base` and `wanted` atomically.
+/// A script that replaces the table with `base` and `desired` atomically.
 #[must_use]
-pub fn rewrite(table: &str, base: &[String], wanted: &Ruleset) -> String {
+pub fn rewrite(table: &str, base: &[String], desired: &Ruleset) -> String {
     // Add the table first, since deleting a missing table would fail.
     let mut script = format!("add table ip {table}\ndelete table ip {table}\nadd table ip {table}\n");
     for command in base {
         let _ = writeln!(script, "{command}");
     }
-    script += &update(table, &Ruleset::default(), wanted);
+    script += &update(table, &Ruleset::default(), desired);
     script
 }
 
-/// A script that turns `present` into `wanted`; empty if they are equal.
+/// A script that turns `current` into `desired`; empty if they are equal.
 #[must_use]
-pub fn update(table: &str, present: &Ruleset, wanted: &Ruleset) -> String {
+pub fn update(table: &str, current: &Ruleset, desired: &Ruleset) -> String {
     let mut script = String::new();
-    for (name, definition) in wanted.dynamic_sets.iter().filter(|(name, _)| !present.dynamic_sets.contains_key(*name)) {
+    for (name, definition) in desired.dynamic_sets.iter().filter(|(name, _)| !current.dynamic_sets.contains_key(*name))
+    {
         let _ = writeln!(script, "add set ip {table} {name} {definition}");
     }
     // Chains must exist before rules can jump to them.
     let changed: Vec<_> =
-        wanted.chains.iter().filter(|(name, rules)| present.chains.get(*name) != Some(rules)).collect();
+        desired.chains.iter().filter(|(name, rules)| current.chains.get(*name) != Some(rules)).collect();
     for (name, _) in &changed {
-        let command = if present.chains.contains_key(*name) { "flush" } else { "add" };
+        let command = if current.chains.contains_key(*name) { "flush" } else { "add" };
         let _ = writeln!(script, "{command} chain ip {table} {name}");
     }
     for (name, rules) in &changed {
@@ -62,31 +63,31 @@ pub fn update(table: &str, present: &Ruleset, wanted: &Ruleset) -> String {
             let _ = writeln!(script, "add rule ip {table} {name} {rule}");
         }
     }
-    let containers: BTreeSet<_> = present.elements.keys().chain(wanted.elements.keys()).collect();
+    let containers: BTreeSet<_> = current.elements.keys().chain(desired.elements.keys()).collect();
     let empty = BTreeMap::new();
     for container in containers {
-        let old = present.elements.get(container).unwrap_or(&empty);
-        let new = wanted.elements.get(container).unwrap_or(&empty);
+        let old = current.elements.get(container).unwrap_or(&empty);
+        let new = desired.elements.get(container).unwrap_or(&empty);
         let removed = old.iter().filter(|(key, verdict)| new.get(*key) != Some(verdict));
-        elements(&mut script, "delete", table, container, removed);
+        write_elements(&mut script, "delete", table, container, removed);
         let added = new.iter().filter(|(key, verdict)| old.get(*key) != Some(verdict));
-        elements(&mut script, "add", table, container, added);
+        write_elements(&mut script, "add", table, container, added);
     }
     // Obsolete chains may still refer to each other, so all are flushed before any is deleted.
-    let unwanted: Vec<_> = present.chains.keys().filter(|name| !wanted.chains.contains_key(*name)).collect();
-    for name in &unwanted {
+    let obsolete: Vec<_> = current.chains.keys().filter(|name| !desired.chains.contains_key(*name)).collect();
+    for name in &obsolete {
         let _ = writeln!(script, "flush chain ip {table} {name}");
     }
-    for name in &unwanted {
+    for name in &obsolete {
         let _ = writeln!(script, "delete chain ip {table} {name}");
     }
-    for name in present.dynamic_sets.keys().filter(|name| !wanted.dynamic_sets.contains_key(*name)) {
+    for name in current.dynamic_sets.keys().filter(|name| !desired.dynamic_sets.contains_key(*name)) {
         let _ = writeln!(script, "delete set ip {table} {name}");
     }
     script
 }
 
-fn elements<'a>(
+fn write_elements<'a>(
     script: &mut String,
     command: &str,
     table: &str,

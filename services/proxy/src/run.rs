@@ -5,14 +5,14 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::sync::{mpsc, oneshot, watch};
-use trireme_client::{Client, Clock, Config, Informer, Synced, Tasks, synced};
+use trireme_client::{Client, Clock, Config, Informer, SyncReporter, Tasks, synced};
 use trireme_service::Context;
 use trireme_service::health::Scope;
 
 use crate::actor::SyncActor;
 use crate::catalog::Catalog;
 use crate::schedule::{Events, Scheduler};
-use crate::sync::{Progress, Syncer, World};
+use crate::sync::{Progress, Stores, Syncer};
 use crate::tamper::TamperWatch;
 use crate::{Args, Mode, health_check, nft};
 
@@ -45,11 +45,11 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let services = Informer::<Service>::builder(&client).labels(SELECTOR).start(&tasks);
     let slices = Informer::<EndpointSlice>::builder(&client).labels(SELECTOR).start(&tasks);
     let nodes = Informer::<Node>::builder(&client).fields(format!("metadata.name={node_name}")).start(&tasks);
-    let world = World { services: services.store(), slices: slices.store(), nodes: nodes.store(), node_name };
+    let stores = Stores { services: services.store(), slices: slices.store(), nodes: nodes.store(), node_name };
     let progress = Progress::default();
     let max_lag = 2 * args.nftables_sync_period;
-    add_health_checks(&context, &progress, &world, max_lag);
-    context.serve_pages(&args.healthz_bind_address, None).await?;
+    add_health_checks(&context, &progress, &stores, max_lag);
+    context.serve_endpoints(&args.healthz_bind_address, None).await?;
 
     let (health_checks, checks) = watch::channel(health_check::Checks::new());
     let node_ports = options.node_ports.clone();
@@ -57,7 +57,7 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     tasks.spawn("health-check-node-ports", server.run());
 
     tracing::info!(%mode, table = options.table, "waiting for Services and EndpointSlices");
-    let (lease, barriers) = publish_revision(&client, &world, &services, &slices, &tasks);
+    let (lease, barriers) = publish_revision(&client, &stores, &services, &slices, &tasks);
     let catalog = Catalog::default();
     let scheduler = Scheduler {
         events: Events {
@@ -73,8 +73,8 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         min_sync_period: args.nftables_min_sync_period,
         sync_period: args.nftables_sync_period,
         actor: SyncActor::spawn(move || {
-            let syncer = Syncer::new(options.clone(), world.clone(), args.trace_window, progress.clone());
-            syncer.with_mode(mode).following(catalog.clone()).with_health_checks(health_checks.clone())
+            let syncer = Syncer::new(options.clone(), stores.clone(), args.trace_window, progress.clone());
+            syncer.with_mode(mode).with_catalog(catalog.clone()).with_health_checks(health_checks.clone())
         }),
     };
     // The task also keeps the informers alive.
@@ -86,39 +86,40 @@ pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn add_health_checks(context: &Context, progress: &Progress, world: &World, max_lag: Duration) {
+fn add_health_checks(context: &Context, progress: &Progress, stores: &Stores, max_lag: Duration) {
     let progress = progress.clone();
     context.health.add("rules", Scope::Live, move || {
         let state = progress.check(max_lag);
         async move { state }
     });
-    let world = world.clone();
+    let stores = stores.clone();
     context.health.add("node-eligible", Scope::Ready, move || {
-        let eligible = world.node().eligible;
+        let eligible = stores.node().eligible;
         async move { if eligible { Ok(()) } else { Err("the node is about to be deleted".to_owned()) } }
     });
 }
 
 /// Publishes in a Lease the revision that the rules reflect. That is the informers' revision, once the scheduler has
-/// answered a barrier from the returned channel.
+/// acknowledged a barrier from the returned channel.
 fn publish_revision(
     client: &Client,
-    world: &World,
+    stores: &Stores,
     services: &Informer<Service>,
     slices: &Informer<EndpointSlice>,
     tasks: &Tasks,
-) -> (Synced, mpsc::Receiver<oneshot::Sender<()>>) {
+) -> (SyncReporter, mpsc::Receiver<oneshot::Sender<()>>) {
     let (sender, barriers) = mpsc::channel(1);
-    let (host, nodes) = (world.node_name.clone(), Some(world.nodes.clone()));
+    let (host, nodes) = (stores.node_name.clone(), Some(stores.nodes.clone()));
     let settings = synced::Settings { role: "proxy", host, nodes, clock: Clock::system() };
     let (reader, services, slices) = (client.clone(), services.clone(), slices.clone());
-    let lease = Synced::start(client, settings, tasks, move || {
+    let lease = SyncReporter::start(client, settings, tasks, move || {
         let (reader, services, slices, sender) = (reader.clone(), services.clone(), slices.clone(), sender.clone());
         async move {
-            let (services, slices) = tokio::join!(synced::seen(&reader, &services), synced::seen(&reader, &slices));
-            let (barrier, passed) = oneshot::channel();
+            let (services, slices) =
+                tokio::join!(synced::synced_revision(&reader, &services), synced::synced_revision(&reader, &slices));
+            let (barrier, reached) = oneshot::channel();
             match sender.send(barrier).await {
-                Ok(()) if passed.await.is_ok() => services.min(slices),
+                Ok(()) if reached.await.is_ok() => services.min(slices),
                 // The scheduler has stopped, so the process is shutting down.
                 _ => std::future::pending().await,
             }

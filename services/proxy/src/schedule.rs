@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{Node, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
-use trireme_client::{Event, Subscription, Synced, Wakes};
+use trireme_client::{Event, Subscription, SyncReporter, Triggers};
 use trireme_service::actor::Address;
 
 use crate::actor::{SyncActor, SyncRules, Verify};
@@ -14,7 +14,7 @@ use crate::catalog::Catalog;
 use crate::sync::{Progress, next_backoff};
 use crate::tamper::TamperWatch;
 
-/// Keeps the proxy from fighting at full speed with a program that keeps changing the rules.
+/// Keeps the proxy from fighting at full speed with a process that keeps changing the rules.
 const MIN_REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The informers' events, which are recorded in the catalog as they are received.
@@ -27,40 +27,40 @@ pub(crate) struct Events {
 
 impl Events {
     /// Waits for an event, and returns the causes of all that have arrived. `None` when the informers have stopped.
-    async fn next(&mut self) -> Option<Wakes> {
-        let mut wakes = tokio::select! {
+    async fn next(&mut self) -> Option<Triggers> {
+        let mut triggers = tokio::select! {
             event = self.services.recv() => self.record_service(event?),
             event = self.slices.recv() => self.record_slice(event?),
             // The Node's addresses serve the node ports, but its heartbeats are not the cause of a sync.
-            event = self.nodes.recv() => { event?; Wakes::default() }
+            event = self.nodes.recv() => { event?; Triggers::default() }
         };
-        wakes.merge(self.drain().unwrap_or_default());
-        Some(wakes)
+        triggers.merge(self.drain().unwrap_or_default());
+        Some(triggers)
     }
 
     /// The causes of the events that have arrived; `None` if there are none.
-    fn drain(&mut self) -> Option<Wakes> {
-        let mut wakes = None;
+    fn drain(&mut self) -> Option<Triggers> {
+        let mut triggers = None;
         while let Ok(event) = self.services.try_recv() {
-            wakes.get_or_insert_with(Wakes::default).merge(self.record_service(event));
+            triggers.get_or_insert_with(Triggers::default).merge(self.record_service(event));
         }
         while let Ok(event) = self.slices.try_recv() {
-            wakes.get_or_insert_with(Wakes::default).merge(self.record_slice(event));
+            triggers.get_or_insert_with(Triggers::default).merge(self.record_slice(event));
         }
         while self.nodes.try_recv().is_ok() {
-            wakes.get_or_insert_with(Wakes::default);
+            triggers.get_or_insert_with(Triggers::default);
         }
-        wakes
+        triggers
     }
 
-    fn record_service(&self, event: Event<Service>) -> Wakes {
+    fn record_service(&self, event: Event<Service>) -> Triggers {
         self.catalog.record_service(event.change);
-        Wakes::from(event.cause)
+        Triggers::from(event.cause)
     }
 
-    fn record_slice(&self, event: Event<EndpointSlice>) -> Wakes {
+    fn record_slice(&self, event: Event<EndpointSlice>) -> Triggers {
         self.catalog.record_slice(event.change);
-        Wakes::from(event.cause)
+        Triggers::from(event.cause)
     }
 }
 
@@ -68,9 +68,9 @@ pub(crate) struct Scheduler {
     pub(crate) actor: Address<SyncActor>,
     pub(crate) events: Events,
     pub(crate) tamper: TamperWatch,
-    /// Each is answered once the rules reflect all events that arrived before it.
+    /// Each is acknowledged once the rules reflect all events that arrived before it.
     pub(crate) barriers: mpsc::Receiver<oneshot::Sender<()>>,
-    pub(crate) lease: Synced,
+    pub(crate) lease: SyncReporter,
     pub(crate) progress: Progress,
     pub(crate) min_sync_period: Duration,
     pub(crate) sync_period: Duration,
@@ -79,7 +79,7 @@ pub(crate) struct Scheduler {
 /// A sync that has not succeeded yet.
 struct Pending {
     due: Instant,
-    wakes: Wakes,
+    triggers: Triggers,
     rewrite: bool,
     backoff: Duration,
 }
@@ -103,15 +103,15 @@ impl Scheduler {
             }
             let due = pending.as_ref().map(|pending| pending.due);
             tokio::select! {
-                wakes = self.events.next() => {
-                    let Some(wakes) = wakes else { return };
-                    self.queue(&mut pending, last_sync + self.min_sync_period).wakes.merge(wakes);
+                triggers = self.events.next() => {
+                    let Some(triggers) = triggers else { return };
+                    self.queue(&mut pending, last_sync + self.min_sync_period).triggers.merge(triggers);
                 }
                 Some(barrier) = self.barriers.recv() => {
                     barriers.retain(|barrier| !barrier.is_closed());
                     barriers.push(barrier);
-                    if let Some(wakes) = self.events.drain() {
-                        self.queue(&mut pending, last_sync + self.min_sync_period).wakes.merge(wakes);
+                    if let Some(triggers) = self.events.drain() {
+                        self.queue(&mut pending, last_sync + self.min_sync_period).triggers.merge(triggers);
                     }
                 }
                 () = tokio::time::sleep_until(due.unwrap_or(last_sync)), if due.is_some() => {
@@ -119,7 +119,7 @@ impl Scheduler {
                     last_sync = Instant::now();
                 }
                 () = self.tamper.foreign_change() => {
-                    tracing::warn!("another program changed the rules; rewriting them");
+                    tracing::warn!("another process changed the rules; rewriting them");
                     metrics::counter!("trireme_proxy_foreign_changes_total").increment(1);
                     self.queue(&mut pending, last_sync + self.min_sync_period.max(MIN_REPAIR_INTERVAL)).rewrite = true;
                 }
@@ -133,16 +133,21 @@ impl Scheduler {
 
     /// Schedules a sync for `due`, unless one is scheduled already.
     fn queue<'a>(&self, pending: &'a mut Option<Pending>, due: Instant) -> &'a mut Pending {
-        self.progress.queued();
-        pending.get_or_insert_with(|| Pending { due, wakes: Wakes::default(), rewrite: false, backoff: Duration::ZERO })
+        self.progress.mark_queued();
+        pending.get_or_insert_with(|| Pending {
+            due,
+            triggers: Triggers::default(),
+            rewrite: false,
+            backoff: Duration::ZERO,
+        })
     }
 
     /// Runs the pending sync, and returns its retry if it failed.
     async fn sync(&mut self, pending: Option<Pending>) -> Option<Pending> {
         let mut pending = pending?;
         // The first sync replaces all rules, so the catalog must be complete by then.
-        pending.wakes.merge(self.events.drain().unwrap_or_default());
-        let result = self.actor.send(SyncRules { wakes: pending.wakes.clone(), rewrite: pending.rewrite }).await;
+        pending.triggers.merge(self.events.drain().unwrap_or_default());
+        let result = self.actor.send(SyncRules { wakes: pending.triggers.clone(), rewrite: pending.rewrite }).await;
         match result.map_err(anyhow::Error::from).and_then(|result| Ok(result?)) {
             Ok(transactions) => {
                 self.tamper.expect(transactions);

@@ -1,4 +1,4 @@
-//! Brings the kernel's rules in line with the Services.
+//! Syncs the kernel's rules with the Services.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,13 +9,13 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::Instrument as _;
-use trireme_client::wake::{Reacted, parent};
-use trireme_client::{ObjectKey, Store, Wakes};
+use trireme_client::trigger::{HandledIntents, parent};
+use trireme_client::{ObjectKey, Store, Triggers};
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::catalog::Catalog;
 use crate::health_check::Checks;
-use crate::mode::Written;
+use crate::mode::AppliedRules;
 use crate::plan::{self, Options, Plan};
 use crate::view::NodeView;
 use crate::{Error, Mode, conntrack, nft};
@@ -25,18 +25,18 @@ const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The objects that determine the rules.
 #[derive(Clone, Debug)]
-pub struct World {
+pub struct Stores {
     /// All Services.
     pub services: Store<Service>,
     /// All EndpointSlices.
     pub slices: Store<EndpointSlice>,
     /// This node, if it is registered.
     pub nodes: Store<Node>,
-    /// Its name.
+    /// This node's name.
     pub node_name: String,
 }
 
-impl World {
+impl Stores {
     /// The current view of this node.
     #[must_use]
     pub fn node(&self) -> NodeView {
@@ -46,33 +46,35 @@ impl World {
 
 /// Whether the rules are current, for the health endpoints.
 #[derive(Clone, Debug, Default)]
-pub struct Progress(Arc<Mutex<Times>>);
+pub struct Progress(Arc<Mutex<ProgressState>>);
 
 #[derive(Debug, Default)]
-struct Times {
+struct ProgressState {
     waiting_since: Option<Instant>,
     synced: bool,
 }
 
 impl Progress {
     /// Records a change that the rules do not reflect yet.
-    pub(crate) fn queued(&self) {
+    pub(crate) fn mark_queued(&self) {
         self.0.lock().waiting_since.get_or_insert_with(Instant::now);
     }
 
-    fn done(&self) {
-        *self.0.lock() = Times { waiting_since: None, synced: true };
+    fn mark_synced(&self) {
+        *self.0.lock() = ProgressState { waiting_since: None, synced: true };
     }
 
-    /// Fails before the first sync, and while a change has waited for longer than `limit`.
+    /// Fails before the first sync, and while a change has waited for longer than `max_lag`.
     ///
     /// # Errors
     /// Returns the reason why the proxy is unhealthy.
-    pub fn check(&self, limit: Duration) -> Result<(), String> {
-        let times = self.0.lock();
-        match times.waiting_since {
-            Some(since) if since.elapsed() > limit => Err(format!("rules are behind for {:?}", since.elapsed())),
-            _ if !times.synced => Err("rules are not written yet".to_owned()),
+    pub fn check(&self, max_lag: Duration) -> Result<(), String> {
+        let state = self.0.lock();
+        match state.waiting_since {
+            Some(since) if since.elapsed() > max_lag => {
+                Err(format!("rules have been out of date for {:?}", since.elapsed()))
+            }
+            _ if !state.synced => Err("rules have not been written yet".to_owned()),
             _ => Ok(()),
         }
     }
@@ -83,24 +85,24 @@ impl Progress {
 pub struct Syncer {
     mode: Mode,
     options: Options,
-    world: World,
+    stores: Stores,
     trace_window: Duration,
     progress: Progress,
-    /// Without one, every sync reads all objects from `world`.
+    /// Without one, every sync reads all objects from `stores`.
     catalog: Option<Catalog>,
     plan: Plan,
     /// The rules in the kernel. `None` if unknown, which makes the next sync write them all.
-    present: Option<Written>,
+    applied: Option<AppliedRules>,
     /// The kernel's listing of the current rules, if there is one yet.
-    listed: Option<String>,
+    last_listing: Option<String>,
     /// An earlier run may have used the other mode.
     other_mode_removed: bool,
     health_checks: watch::Sender<Checks>,
-    /// Until then, `health_checks` may hold those of an earlier syncer.
+    /// Until this is set, `health_checks` may hold those of an earlier syncer.
     checks_published: bool,
     /// The last cleanup of conntrack entries failed, so the next one covers all Services.
     cleanup_failed: bool,
-    reacted: Reacted,
+    handled: HandledIntents,
     backoff: Duration,
 }
 
@@ -110,22 +112,22 @@ pub type Keeper = Syncer;
 impl Syncer {
     /// A syncer in nftables mode, whose first sync replaces whatever rules it finds.
     #[must_use]
-    pub fn new(options: Options, world: World, trace_window: Duration, progress: Progress) -> Self {
+    pub fn new(options: Options, stores: Stores, trace_window: Duration, progress: Progress) -> Self {
         Self {
             mode: Mode::default(),
             options,
-            world,
+            stores,
             trace_window,
             progress,
             catalog: None,
             plan: Plan::default(),
-            present: None,
-            listed: None,
+            applied: None,
+            last_listing: None,
             other_mode_removed: false,
             health_checks: watch::Sender::default(),
             checks_published: false,
             cleanup_failed: false,
-            reacted: Reacted::default(),
+            handled: HandledIntents::default(),
             backoff: Duration::ZERO,
         }
     }
@@ -133,75 +135,76 @@ impl Syncer {
     /// Sets the proxy mode.
     #[must_use]
     pub fn with_mode(self, mode: Mode) -> Self {
-        Self { mode, plan: Plan::default(), present: None, other_mode_removed: false, checks_published: false, ..self }
+        Self { mode, plan: Plan::default(), applied: None, other_mode_removed: false, checks_published: false, ..self }
     }
 
     /// Replaces the stores. For tests, whose stores are immutable.
     #[must_use]
-    pub fn seeing(self, world: World) -> Self {
-        Self { world, ..self }
+    pub fn with_stores(self, stores: Stores) -> Self {
+        Self { stores, ..self }
     }
 
     /// Plans only the Services that have changed in this catalog.
-    pub(crate) fn following(self, catalog: Catalog) -> Self {
+    pub(crate) fn with_catalog(self, catalog: Catalog) -> Self {
         Self { catalog: Some(catalog), ..self }
     }
 
-    /// Publishes the health check node ports there, each time after the rules have changed.
+    /// Sets the channel on which the health check node ports are published after each change of the rules.
     pub(crate) fn with_health_checks(self, health_checks: watch::Sender<Checks>) -> Self {
         Self { health_checks, ..self }
     }
 
-    /// Makes the next sync write all rules, because another program has changed them.
-    pub fn distrust(&mut self) {
-        self.present = None;
+    /// Makes the next sync write all rules, because another process has changed them.
+    pub fn force_rewrite(&mut self) {
+        self.applied = None;
     }
 
     /// Brings the rules up to date, and returns the number of transactions: 0 if they were current.
     ///
     /// # Errors
     /// The kernel rejected the rules, or the mode's tools cannot be run.
-    pub async fn sync(&mut self, wakes: &Wakes) -> Result<usize, Error> {
+    pub async fn sync(&mut self, triggers: &Triggers) -> Result<usize, Error> {
         let started = Instant::now();
         let all = self.catalog.is_none();
         let catalog = self.catalog.clone();
-        let catalog = catalog.unwrap_or_else(|| Catalog::of(self.world.services.list(), self.world.slices.list()));
-        let changed = self.plan.update(&catalog, all, self.world.node(), self.mode, &self.options);
-        let is_rewrite = self.present.is_none();
-        let written = (changed || is_rewrite) && self.write_rules(wakes, started).await?;
+        let catalog =
+            catalog.unwrap_or_else(|| Catalog::from_objects(self.stores.services.list(), self.stores.slices.list()));
+        let changed = self.plan.update(&catalog, all, self.stores.node(), self.mode, &self.options);
+        let is_rewrite = self.applied.is_none();
+        let written = (changed || is_rewrite) && self.write_rules(triggers, started).await?;
         self.remove_other_mode().await;
         self.publish_health_checks();
-        self.clean_connections().await;
-        self.progress.done();
+        self.clean_conntrack().await;
+        self.progress.mark_synced();
         self.backoff = Duration::ZERO;
         if written {
             // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
             let is_incremental = self.mode == Mode::Nftables && !is_rewrite;
-            self.listed = if is_incremental { None } else { self.mode.listing(&self.options).await.ok() };
+            self.last_listing = if is_incremental { None } else { self.mode.listing(&self.options).await.ok() };
         }
         Ok(usize::from(written))
     }
 
-    /// Brings the kernel in line with the plan. Returns whether that took a transaction.
-    async fn write_rules(&mut self, wakes: &Wakes, started: Instant) -> Result<bool, Error> {
+    /// Applies the plan to the kernel. Returns whether that took a transaction.
+    async fn write_rules(&mut self, triggers: &Triggers, started: Instant) -> Result<bool, Error> {
         // Stays unknown if this fails.
-        let present = self.present.take();
-        let is_rewrite = present.is_none();
-        let (script, written) = self.mode.script(&mut self.plan, present, &self.options).await?;
+        let applied = self.applied.take();
+        let is_rewrite = applied.is_none();
+        let (script, written) = self.mode.script(&mut self.plan, applied, &self.options).await?;
         if !script.is_empty() {
-            let (span, service_ports) = (self.span(wakes), self.plan.port_count());
+            let (span, service_ports) = (self.span(triggers), self.plan.port_count());
             span.attribute("trireme.service_ports", i64::try_from(service_ports).unwrap_or(i64::MAX));
             if let Err(error) = self.mode.apply(&script, is_rewrite).instrument(span.clone()).await {
                 span.fail(error.to_string());
                 return Err(error);
             }
-            self.reacted.note(wakes);
+            self.handled.record(triggers);
             metrics::histogram!("kubeproxy_sync_proxy_rules_duration_seconds").record(started.elapsed().as_secs_f64());
             span.in_scope(|| {
                 tracing::info!(service_ports, bytes = script.len(), took = ?started.elapsed(), "rules changed");
             });
         }
-        self.present = Some(written);
+        self.applied = Some(written);
         Ok(!script.is_empty())
     }
 
@@ -216,25 +219,26 @@ impl Syncer {
                 return false;
             }
         };
-        if self.listed.is_none() && self.mode == Mode::Nftables {
-            let fixed = plan::base(&self.options).iter().filter(|command| command.starts_with("add rule ")).count();
-            if nft::size(&listing) != fixed + self.plan.ruleset_size() {
+        if self.last_listing.is_none() && self.mode == Mode::Nftables {
+            let base_rules =
+                plan::base(&self.options).iter().filter(|command| command.starts_with("add rule ")).count();
+            if nft::size(&listing) != base_rules + self.plan.ruleset_size() {
                 return false;
             }
         }
-        *self.listed.get_or_insert_with(|| listing.clone()) == listing
+        *self.last_listing.get_or_insert_with(|| listing.clone()) == listing
     }
 
     /// The backoff after another failure.
-    pub fn next_pause(&mut self) -> Duration {
+    pub fn next_delay(&mut self) -> Duration {
         self.backoff = next_backoff(self.backoff);
         self.backoff
     }
 
-    fn span(&self, wakes: &Wakes) -> tracing::Span {
+    fn span(&self, triggers: &Triggers) -> tracing::Span {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let now = i64::try_from(now.as_nanos()).unwrap_or(i64::MAX);
-        let (parent, links) = parent(wakes, &self.reacted, now, self.trace_window);
+        let (parent, links) = parent(triggers, &self.handled, now, self.trace_window);
         span("sync rules").kind(Kind::Consumer).parent(parent).links(&links).start()
     }
 
@@ -261,7 +265,7 @@ impl Syncer {
         self.health_checks.send_if_modified(|checks| changes.apply(checks));
     }
 
-    async fn clean_connections(&mut self) {
+    async fn clean_conntrack(&mut self) {
         let changed = self.plan.take_udp_changes();
         let services = if self.cleanup_failed && !changed.is_empty() { self.plan.udp_services() } else { changed };
         let cleaned = conntrack::clean(&services).await;
@@ -277,7 +281,33 @@ impl Syncer {
     }
 }
 
-/// The delay after a failure, given that after the previous one.
+/// The delay after a failure, given the previous delay.
 pub(crate) fn next_backoff(previous: Duration) -> Duration {
     (previous * 2).clamp(MIN_BACKOFF, MAX_BACKOFF)
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Stores`")]
+pub type World = Stores;
+
+impl Syncer {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `with_stores`")]
+    pub fn seeing(self, stores: Stores) -> Self {
+        self.with_stores(stores)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `force_rewrite`")]
+    pub fn distrust(&mut self) {
+        self.force_rewrite();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `next_delay`")]
+    pub fn next_pause(&mut self) -> Duration {
+        self.next_delay()
+    }
 }

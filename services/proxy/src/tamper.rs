@@ -1,10 +1,10 @@
-//! Detects other programs' changes to the nftables table as they happen.
+//! Detects other processes' changes to the nftables table as they happen.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::nft::{Monitor, Seen};
+use crate::nft::{Monitor, MonitorEvent};
 
 /// The monitor reports the proxy's own transaction within this time, or not at all.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -54,14 +54,14 @@ impl TamperWatch {
                 continue;
             };
             match monitor.next().await {
-                Seen::Transaction if self.expected > 0 && self.last_transaction.elapsed() < REPORT_TIMEOUT => {
+                MonitorEvent::Transaction if self.expected > 0 && self.last_transaction.elapsed() < REPORT_TIMEOUT => {
                     self.expected -= 1;
                 }
-                Seen::Transaction => {
+                MonitorEvent::Transaction => {
                     self.expected = 0;
                     return;
                 }
-                Seen::Lost => {
+                MonitorEvent::Lost => {
                     self.monitor = None;
                     self.next_start = Instant::now() + RESTART_DELAY;
                     return;

@@ -1,4 +1,4 @@
-//! Runs an external program, writing its input while reading its output, under one timeout.
+//! Runs an external command, writing its input while reading its output, under one timeout.
 
 use std::io::{Error, ErrorKind};
 use std::process::{Output, Stdio};
@@ -7,15 +7,15 @@ use std::time::Duration;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
-/// How long a program may take; the largest tables load in a few seconds.
+/// The timeout of a command. The largest tables load in a few seconds.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs a program to completion. It is killed if it takes longer than `limit`.
+/// Runs a command to completion. It is killed if it takes longer than `timeout`.
 ///
 /// # Errors
-/// The program cannot be run, or timed out ([`ErrorKind::TimedOut`]). Its exit status is in the output.
-pub(crate) async fn run(program: &str, args: &[&str], input: &str, limit: Duration) -> Result<Output, Error> {
-    let mut child = Command::new(program)
+/// The command cannot be run, or timed out ([`ErrorKind::TimedOut`]). Its exit status is in the output.
+pub(crate) async fn run(binary: &str, args: &[&str], input: &str, timeout: Duration) -> Result<Output, Error> {
+    let mut child = Command::new(binary)
         .args(args)
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -25,17 +25,17 @@ pub(crate) async fn run(program: &str, args: &[&str], input: &str, limit: Durati
     let stdin = child.stdin.take();
     let write = async move {
         if let Some(mut stdin) = stdin {
-            // A program that fails early closes the pipe, and its output has the reason.
+            // A command that fails early closes the pipe, and its output has the reason.
             let _ = stdin.write_all(input.as_bytes()).await;
         }
     };
-    let both = async { tokio::join!(write, child.wait_with_output()).1 };
-    tokio::time::timeout(limit, both)
+    let exchange = async { tokio::join!(write, child.wait_with_output()).1 };
+    tokio::time::timeout(timeout, exchange)
         .await
-        .map_err(|_| Error::new(ErrorKind::TimedOut, format!("{program}: timed out after {limit:?}")))?
+        .map_err(|_| Error::new(ErrorKind::TimedOut, format!("{binary}: timed out after {timeout:?}")))?
 }
 
-/// The start of a program's error output, on one line. nft repeats the offending rule, which can be very long.
+/// The start of a command's error output, on one line. nft repeats the offending rule, which can be very long.
 pub(crate) fn summary(stderr: &[u8]) -> String {
     let text = String::from_utf8_lossy(stderr);
     let lines: Vec<String> = text.lines().take(4).map(|line| line.trim().chars().take(300).collect()).collect();

@@ -10,11 +10,11 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use trireme_machinery::cidr::Cidr;
 
 /// Label of a Service that another proxy handles.
-const OTHER_PROXY: &str = "service.kubernetes.io/service-proxy-name";
+const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
 /// Label of an EndpointSlice that names its Service.
-pub(crate) const SERVICE_NAME: &str = "kubernetes.io/service-name";
+pub(crate) const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// The cluster autoscaler's taint on a node that it is about to delete.
-const TO_BE_DELETED: &str = "ToBeDeletedByClusterAutoscaler";
+const TO_BE_DELETED_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
 /// A transport protocol. It displays as nft and iptables spell it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -91,13 +91,13 @@ pub struct ServicePort {
 /// One endpoint of a service port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Endpoint {
-    /// It takes new connections.
+    /// The endpoint accepts new connections.
     pub ready: bool,
-    /// It can handle traffic, even if it is terminating.
+    /// The endpoint can handle traffic, even if it is terminating.
     pub serving: bool,
     /// Its Pod is terminating.
     pub terminating: bool,
-    /// It is on this node.
+    /// The endpoint is on this node.
     pub local: bool,
     /// Its zone hints, if any.
     pub zones: BTreeSet<String>,
@@ -124,7 +124,10 @@ impl NodeView {
         let status = node.and_then(|node| node.status.as_ref());
         let spec = node.and_then(|node| node.spec.as_ref());
         let is_terminating = meta.is_some_and(|meta| meta.deletion_timestamp.is_some())
-            || spec.into_iter().flat_map(|spec| spec.taints.iter().flatten()).any(|taint| taint.key == TO_BE_DELETED);
+            || spec
+                .into_iter()
+                .flat_map(|spec| spec.taints.iter().flatten())
+                .any(|taint| taint.key == TO_BE_DELETED_TAINT);
         let mut addresses: Vec<Ipv4Addr> = status
             .into_iter()
             .flat_map(|status| status.addresses.iter().flatten())
@@ -156,7 +159,9 @@ pub fn service_ports(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], n
 fn ports_of(service: &Service) -> Vec<ServicePort> {
     let Some(spec) = &service.spec else { return Vec::new() };
     let labels = service.metadata.labels.as_ref();
-    if spec.type_.as_deref() == Some("ExternalName") || labels.is_some_and(|labels| labels.contains_key(OTHER_PROXY)) {
+    if spec.type_.as_deref() == Some("ExternalName")
+        || labels.is_some_and(|labels| labels.contains_key(PROXY_NAME_LABEL))
+    {
         return Vec::new();
     }
     let cluster_ips = spec.cluster_ips.iter().flatten().chain(&spec.cluster_ip);
@@ -201,7 +206,9 @@ fn ports_of(service: &Service) -> Vec<ServicePort> {
 }
 
 fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSlice, node: &NodeView) {
-    let Some(service) = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME)) else { return };
+    let Some(service) = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME_LABEL)) else {
+        return;
+    };
     if slice.address_type != "IPv4" || slice.metadata.deletion_timestamp.is_some() {
         return;
     }
@@ -220,7 +227,7 @@ fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSl
             let Some(ip) = endpoint.addresses.first().and_then(|ip| ip.parse().ok()) else { continue };
             let conditions = endpoint.conditions.clone().unwrap_or_default();
             let ready = conditions.ready.unwrap_or(true);
-            let seen = Endpoint {
+            let parsed = Endpoint {
                 ready,
                 serving: conditions.serving.unwrap_or(ready),
                 terminating: conditions.terminating.unwrap_or(false),
@@ -233,9 +240,9 @@ fn add_endpoints(ports: &mut BTreeMap<PortName, ServicePort>, slice: &EndpointSl
                     .collect(),
             };
             // Two slices may hold the same endpoint while it moves between them; the ready copy wins.
-            let known = entry.endpoints.entry((ip, number)).or_default();
-            if !known.ready || seen.ready {
-                *known = seen;
+            let existing = entry.endpoints.entry((ip, number)).or_default();
+            if !existing.ready || parsed.ready {
+                *existing = parsed;
             }
         }
     }

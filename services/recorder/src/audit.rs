@@ -1,7 +1,7 @@
 //! Reads the `EventList`s that API servers post to the audit webhook.
 //!
-//! Only the fields below are read, whatever the audit policy is. Bodies, status messages, annotations and queries (which
-//! hold the command of an `exec`) can all contain Secret values.
+//! Only the fields below are read, regardless of the audit policy. Bodies, status messages, annotations and queries
+//! (which hold the command of an `exec`) can all contain Secret values.
 
 use jiff::Timestamp;
 use serde::Deserialize;
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_record_has_the_request_and_none_of_its_content() {
+    fn a_record_omits_sensitive_content() {
         let event = |stage| {
             json!({
                 "auditID": "1", "stage": stage, "verb": "patch", "requestReceivedTimestamp": "2026-01-01T00:00:00.000001Z",

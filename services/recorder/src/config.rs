@@ -23,13 +23,13 @@ pub(crate) struct Args {
     #[command(flatten)]
     pub(crate) database: DatabaseArgs,
     /// How long records are retained; at least 1m
-    #[arg(long, value_name = "DURATION", default_value = "168h", value_parser = age)]
+    #[arg(long, value_name = "DURATION", default_value = "168h", value_parser = parse_retention)]
     pub(crate) retention: Duration,
     /// Approximate size of all records, beyond which the oldest are deleted; at least 1Mi
-    #[arg(long, value_name = "QUANTITY", default_value = "1Gi", value_parser = size)]
+    #[arg(long, value_name = "QUANTITY", default_value = "1Gi", value_parser = parse_size)]
     pub(crate) retention_size: i64,
-    /// Jaeger's UI as users reach it, for links to traces
-    #[arg(long, value_name = "URL", value_parser = web_url)]
+    /// External URL of the Jaeger UI, for links to traces
+    #[arg(long, value_name = "URL", value_parser = parse_web_url)]
     pub(crate) jaeger_url: Option<String>,
     /// Port to serve the API and the audit webhook on
     #[arg(long, value_name = "PORT", default_value_t = 4444)]
@@ -41,16 +41,16 @@ pub(crate) struct Args {
     pub(crate) client_ca_file: Option<PathBuf>,
 }
 
-fn age(text: &str) -> Result<Duration, String> {
+fn parse_retention(text: &str) -> Result<Duration, String> {
     Some(parse_duration(text)?).filter(|age| age.as_secs() >= 60).ok_or_else(|| "must be at least 1m".to_owned())
 }
 
-fn size(text: &str) -> Result<i64, String> {
+fn parse_size(text: &str) -> Result<i64, String> {
     let bytes = Quantity::parse(text).map_err(|error| error.to_string())?.value();
     if bytes < 1 << 20 { Err("must be at least 1Mi".to_owned()) } else { Ok(bytes) }
 }
 
-fn web_url(text: &str) -> Result<String, String> {
+fn parse_web_url(text: &str) -> Result<String, String> {
     let url = Url::parse(text).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
     let url = url.ok_or("must start with http:// or https://")?;
     if url.password().is_some() || url.query().is_some() || url.fragment().is_some() {

@@ -53,32 +53,32 @@ fn clear_change_markers(value: &mut Value) {
     }
 }
 
-fn compare_fields(path: &str, before: &Value, after: &Value, found: &mut Vec<FieldChange>) {
-    if found.len() >= MAX_FIELDS {
+fn compare_fields(path: &str, before: &Value, after: &Value, changes: &mut Vec<FieldChange>) {
+    if changes.len() >= MAX_FIELDS {
         return;
     }
     match (before, after) {
         (Value::Object(old), Value::Object(new)) => {
             for key in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
                 let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
-                compare_fields(&path, &before[key], &after[key], found);
+                compare_fields(&path, &before[key], &after[key], changes);
             }
         }
         (Value::Array(old), Value::Array(new)) => match item_names(old).zip(item_names(new)) {
             Some((old_names, new_names)) => {
                 for name in old_names.iter().chain(&new_names).collect::<BTreeSet<_>>() {
                     let (old, new) = (item(before, &old_names, name), item(after, &new_names, name));
-                    compare_fields(&format!("{path}[{name}]"), old, new, found);
+                    compare_fields(&format!("{path}[{name}]"), old, new, changes);
                 }
             }
             None => {
                 for index in 0..old.len().max(new.len()) {
-                    compare_fields(&format!("{path}[{index}]"), &before[index], &after[index], found);
+                    compare_fields(&format!("{path}[{index}]"), &before[index], &after[index], changes);
                 }
             }
         },
         _ if before == after => {}
-        _ => found.push(FieldChange { path: path.to_owned(), before: shorten(before), after: shorten(after) }),
+        _ => changes.push(FieldChange { path: path.to_owned(), before: shorten(before), after: shorten(after) }),
     }
 }
 
@@ -90,7 +90,7 @@ fn item_names(items: &[Value]) -> Option<Vec<&str>> {
 }
 
 fn item<'a>(list: &'a Value, names: &[&str], name: &str) -> &'a Value {
-    names.iter().position(|known| *known == name).map_or(&Value::Null, |index| &list[index])
+    names.iter().position(|candidate| *candidate == name).map_or(&Value::Null, |index| &list[index])
 }
 
 fn shorten(value: &Value) -> Option<String> {

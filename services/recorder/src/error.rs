@@ -1,4 +1,4 @@
-//! Why recording failed. Every such failure is retried.
+//! Errors of recording. All of them are retried.
 
 use trireme_machinery::status::Status;
 use trireme_service::actor::ActorError;

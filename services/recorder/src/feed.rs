@@ -39,11 +39,11 @@ pub(crate) struct Entry {
     pub(crate) time_micros: i64,
     #[serde(default)]
     pub(crate) author: Author,
-    /// Stays text: recording a change does not parse the object.
+    /// Raw JSON: recording a change does not parse the object.
     pub(crate) object: Option<Box<RawValue>>,
 }
 
-/// Empty where the API server knows no author.
+/// The author of a change. The fields are empty if the API server does not know it.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(crate) struct Author {
@@ -57,7 +57,7 @@ pub(crate) struct Author {
 pub(crate) struct Feed(pub(crate) Client);
 
 impl Feed {
-    /// The changes after a revision. Fails with 410 if they were compacted, or `store` is not the present store.
+    /// The changes after a revision. Fails with 410 if they were compacted, or `store` is not the current store.
     pub(crate) async fn changes(&self, store: &str, after: i64) -> Result<Page, Error> {
         self.get("changes", &[("store", store), ("after", &after.to_string())]).await
     }

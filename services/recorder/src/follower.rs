@@ -19,9 +19,9 @@ use crate::writer::{Append, Writer};
 /// Changes accumulate for this long, so that they are committed in large batches. Queries do not wait for it.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the cursor is committed when only heartbeats move it, in microseconds.
-const IDLE_COMMIT_INTERVAL: i64 = 10_000_000;
+const IDLE_COMMIT_INTERVAL_MICROS: i64 = 10_000_000;
 
-/// What a sync reads from and writes to.
+/// The source and destination of a sync.
 #[derive(Clone)]
 pub(crate) struct Pipeline {
     pub(crate) feed: Feed,
@@ -40,17 +40,17 @@ pub(crate) struct Follower {
     pipeline: Pipeline,
     checks: Checks,
     /// When the latest sync began, and whether it succeeded.
-    latest: Option<(Instant, bool)>,
+    last_sync: Option<(Instant, bool)>,
 }
 
-/// Records every write that was acknowledged before this instant. Responds whether that succeeded.
+/// Records every write that was acknowledged before this instant. Returns whether that succeeded.
 #[derive(Message)]
 #[rtype(result = "bool")]
 pub(crate) struct CatchUp(pub(crate) Instant);
 
 impl Follower {
     pub(crate) fn start(pipeline: Pipeline, checks: Checks) -> Address<Self> {
-        let factory = move || Self { pipeline: pipeline.clone(), checks: checks.clone(), latest: None };
+        let factory = move || Self { pipeline: pipeline.clone(), checks: checks.clone(), last_sync: None };
         actor::spawn("follower", factory, Limits::default())
     }
 
@@ -61,16 +61,16 @@ impl Follower {
     }
 
     fn sync(&self) -> impl actix::ActorFuture<Self, Output = bool> + use<> {
-        let (pipeline, began) = (self.pipeline.clone(), Instant::now());
+        let (pipeline, started) = (self.pipeline.clone(), Instant::now());
         async move { pipeline.sync().await }.into_actor(self).map(move |result, this, _| {
             this.report(&result);
-            this.latest = Some((began, result.is_ok()));
+            this.last_sync = Some((started, result.is_ok()));
             result.is_ok()
         })
     }
 
     fn report(&self, result: &Result<(), Error>) {
-        let was_healthy = self.latest.is_none_or(|(_, succeeded)| succeeded);
+        let was_healthy = self.last_sync.is_none_or(|(_, succeeded)| succeeded);
         let Err(error) = result else {
             if !was_healthy {
                 tracing::info!("recording has resumed");
@@ -100,9 +100,9 @@ impl Actor for Follower {
 impl Handler<CatchUp> for Follower {
     type Result = AtomicResponse<Self, bool>;
 
-    fn handle(&mut self, CatchUp(requested): CatchUp, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, CatchUp(requested_at): CatchUp, _: &mut Context<Self>) -> Self::Result {
         // Requests that queued up behind one sync share the next.
-        match self.latest.filter(|(began, _)| *began >= requested) {
+        match self.last_sync.filter(|(started, _)| *started >= requested_at) {
             Some((_, succeeded)) => AtomicResponse::new(Box::pin(actix::fut::ready(succeeded))),
             None => AtomicResponse::new(Box::pin(self.sync())),
         }
@@ -110,7 +110,7 @@ impl Handler<CatchUp> for Follower {
 }
 
 impl Pipeline {
-    /// Copies pages until the database has reached the store.
+    /// Copies pages until the database has caught up with the store.
     async fn sync(&self) -> Result<(), Error> {
         loop {
             match self.step().await {
@@ -129,7 +129,8 @@ impl Pipeline {
             page => page?,
         };
         let more = page.more;
-        let is_idle = page.items.is_empty() && !more && now_micros() - cursor.committed_micros < IDLE_COMMIT_INTERVAL;
+        let is_idle =
+            page.items.is_empty() && !more && now_micros() - cursor.committed_micros < IDLE_COMMIT_INTERVAL_MICROS;
         if !is_idle {
             let time_micros = page.time_micros.max(cursor.position.time_micros);
             let position = Some(Position { store: page.store, revision: page.revision, time_micros });

@@ -1,4 +1,5 @@
-//! Records the changes of objects, Events and audit records in a SQL database, and serves them as `history.trireme.dev`.
+//! Records the changes of objects, Events and audit records in a SQL database, and serves them as
+//! `history.trireme.dev`.
 //!
 //! | module | concern |
 //! |---|---|
@@ -11,10 +12,10 @@
 //! | `api`, [`model`] | the aggregated API and its response types |
 //!
 //! Invariants:
-//! - Rows and the cursor are committed together, and only if the cursor is still the one that was read. So each change is
-//!   stored once, through any failure and with any number of recorders.
+//! - Rows and the cursor are committed together, and only if the cursor is still the one that was read. So each change
+//!   is stored once, through any failure and with any number of recorders.
 //! - Secret values never reach this process: the API server redacts them, and audit records are stored without bodies.
-//! - Retention leaves the latest version of every object that still exists.
+//! - Retention preserves the latest version of every object that still exists.
 
 mod api;
 mod audit;

@@ -15,7 +15,7 @@ pub const AUDIT_LOGS: &str = "auditlogs";
 /// The name of the only [`AuditLog`].
 pub const AUDIT_LOG: &str = "apiserver";
 
-/// What happened to the objects of one name.
+/// The history of all objects that have had a given name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct History {
@@ -48,9 +48,9 @@ pub struct Change {
     pub action: Action,
     /// The store's revision, which is the object's `resourceVersion`.
     pub revision: i64,
-    /// The object's UID, which tells objects of the same name apart.
+    /// The object's UID, which distinguishes objects of the same name.
     pub uid: String,
-    /// Who wrote, and when.
+    /// The author and time of the write.
     #[serde(flatten)]
     pub origin: Origin,
     /// Whether nothing but the status changed.
@@ -112,7 +112,7 @@ pub struct Event {
     pub name: String,
     /// The revision of this version.
     pub revision: i64,
-    /// Who wrote it, and when.
+    /// The author and time of this version.
     #[serde(flatten)]
     pub origin: Origin,
     /// `Normal` or `Warning`.

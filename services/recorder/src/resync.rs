@@ -1,6 +1,8 @@
-//! Recovers when the feed no longer reaches back to the cursor: records how the store differs from the database, and a gap.
+//! Recovers when the feed no longer reaches back to the cursor: records how the store differs from the database, and a
+//! gap.
 //!
-//! Pages are committed one by one and the cursor moves last. An interrupted run starts over, and skips what it has recorded.
+//! Pages are committed one by one and the cursor moves last. An interrupted run starts over, and skips what it has
+//! recorded.
 
 use std::collections::HashMap;
 
@@ -19,14 +21,14 @@ pub(crate) async fn resync(pipeline: &Pipeline, cursor: Cursor) -> Result<(), Er
 }
 
 async fn record_snapshot(pipeline: &Pipeline, mut cursor: Cursor) -> Result<(), Error> {
-    let mut recorded = Recorded(pipeline.db.live_objects().await?);
+    let mut recorded = RecordedObjects(pipeline.db.live_objects().await?);
     let (mut position, mut continue_key) = (Position::default(), String::new());
     loop {
         let page = pipeline.feed.objects(position.revision, cursor.position.revision, &continue_key).await?;
         let time_micros = position.time_micros.max(page.time_micros);
         position = Position { store: page.store, revision: page.revision, time_micros };
         let entries = page.items.into_iter().filter(|entry| recorded.is_new(entry));
-        let entries = entries.map(|entry| dated_after(&cursor.position, entry)).collect();
+        let entries = entries.map(|entry| redate_if_restored(&cursor.position, entry)).collect();
         cursor = pipeline.append(cursor, Batch { entries, position: None, gap: None }).await?;
         if !page.more {
             break;
@@ -44,27 +46,27 @@ async fn record_snapshot(pipeline: &Pipeline, mut cursor: Cursor) -> Result<(), 
 }
 
 /// The objects that exist according to the database, and that the snapshot has not listed so far.
-struct Recorded(HashMap<Key, Version>);
+struct RecordedObjects(HashMap<Key, Version>);
 
-impl Recorded {
+impl RecordedObjects {
     /// Events are always new here; the database ignores a version that it has.
     fn is_new(&mut self, entry: &Entry) -> bool {
-        let known = self.0.remove(&Key::new(&entry.resource, &entry.namespace, &entry.name));
+        let version = self.0.remove(&Key::new(&entry.resource, &entry.namespace, &entry.name));
         entry.resource == EVENTS
-            || !known.is_some_and(|known| known.revision == entry.revision && known.uid == entry.uid)
+            || !version.is_some_and(|version| version.revision == entry.revision && version.uid == entry.uid)
     }
 
-    /// What the snapshot did not list was deleted during the gap, by an unknown user.
-    fn deletions(self, at: &Position) -> Vec<Entry> {
+    /// Objects that the snapshot did not list were deleted during the gap, by an unknown user.
+    fn deletions(self, position: &Position) -> Vec<Entry> {
         let deletion = |(key, version): (Key, Version)| Entry {
             action: Action::Deleted,
-            revision: at.revision,
+            revision: position.revision,
             resource: key.resource,
             namespace: key.namespace,
             name: key.name,
             uid: version.uid,
             status_only: false,
-            time_micros: at.time_micros,
+            time_micros: position.time_micros,
             author: Author::default(),
             object: None,
         };
@@ -73,7 +75,7 @@ impl Recorded {
 }
 
 /// A version that a restore brought back is current from now on, not from when it was first written.
-fn dated_after(gap_start: &Position, mut entry: Entry) -> Entry {
+fn redate_if_restored(gap_start: &Position, mut entry: Entry) -> Entry {
     if entry.resource != EVENTS && entry.time_micros <= gap_start.time_micros {
         entry.time_micros = now_micros();
     }
@@ -98,9 +100,9 @@ mod tests {
     use crate::db::tests::entry;
 
     #[test]
-    fn a_snapshot_adds_what_differs_and_deletes_what_it_lacks() {
-        let known = |name, revision| (Key::new("configmaps", "shop", name), Version { revision, uid: "u".to_owned() });
-        let mut recorded = Recorded(HashMap::from([known("same", 3), known("changed", 4), known("gone", 5)]));
+    fn a_snapshot_adds_changed_objects_and_deletes_missing_ones() {
+        let object = |name, revision| (Key::new("configmaps", "shop", name), Version { revision, uid: "u".to_owned() });
+        let mut recorded = RecordedObjects(HashMap::from([object("same", 3), object("changed", 4), object("gone", 5)]));
         assert!(!recorded.is_new(&entry(Action::Observed, "same", 3)));
         assert!(recorded.is_new(&entry(Action::Observed, "changed", 8)));
         assert!(recorded.is_new(&entry(Action::Observed, "added", 9)));
@@ -111,17 +113,18 @@ mod tests {
     #[test]
     fn a_restored_version_does_not_rewrite_the_past() {
         let gap_start = Position { time_micros: 50, ..Position::default() };
-        let dated =
-            |time_micros| dated_after(&gap_start, Entry { time_micros, ..entry(Action::Observed, "a", 1) }).time_micros;
-        assert_eq!(dated(60), 60);
-        assert!(dated(40) > 60);
+        let redated = |time_micros| {
+            redate_if_restored(&gap_start, Entry { time_micros, ..entry(Action::Observed, "a", 1) }).time_micros
+        };
+        assert_eq!(redated(60), 60);
+        assert!(redated(40) > 60);
     }
 
     #[test]
-    fn a_gap_states_its_cause() {
-        let at = |store: &str, revision| Position { store: store.to_owned(), revision, time_micros: revision };
-        assert_eq!(gap(&at("", 0), &at("a", 9)).from, None);
-        assert!(gap(&at("a", 4), &at("a", 9)).reason.starts_with("revisions 5 to 9 were compacted"));
-        assert!(gap(&at("a", 4), &at("b", 9)).reason.contains("restored"));
+    fn a_gap_has_a_reason() {
+        let position = |store: &str, revision| Position { store: store.to_owned(), revision, time_micros: revision };
+        assert_eq!(gap(&position("", 0), &position("a", 9)).from, None);
+        assert!(gap(&position("a", 4), &position("a", 9)).reason.starts_with("revisions 5 to 9 were compacted"));
+        assert!(gap(&position("a", 4), &position("b", 9)).reason.contains("restored"));
     }
 }

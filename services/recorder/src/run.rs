@@ -8,8 +8,8 @@ use trireme_client::backoff::Backoff;
 use trireme_client::{Client, Config};
 use trireme_database::Database;
 use trireme_service::health::{Flag, Scope};
-use trireme_service::tls::Authorities;
-use trireme_service::{Context, Harness, complain};
+use trireme_service::tls::CaBundle;
+use trireme_service::{Context, Harness, report_startup_error};
 
 use crate::api::{API_GROUP, Api};
 use crate::config::Args;
@@ -32,7 +32,7 @@ const COUNTERS: [&str; 5] = [
 pub fn main() -> ExitCode {
     match trireme_service::parse::<Args>() {
         Ok(args) => Harness::new(SERVICE, args.common.clone()).run(|context| run(args, context)),
-        Err(error) => complain(SERVICE, &error.into()),
+        Err(error) => report_startup_error(SERVICE, &error.into()),
     }
 }
 
@@ -40,7 +40,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let client = Client::new(Config::from_args(&args.client, "trireme-recorder")?)?;
     let db = Db::new(Database::open(&args.database, SERVICE)?);
     let front_proxy = FrontProxy::new(&args.aggregation)?;
-    let client_ca = args.client_ca_file.as_deref().map(Authorities::from_file).transpose()?;
+    let client_ca = args.client_ca_file.as_deref().map(CaBundle::from_file).transpose()?;
     let listener = Listener::bind(&args.aggregation, args.secure_port).await?;
     let registrar = listener.registrar(&client, &API_GROUP);
 
@@ -48,7 +48,7 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let ready = |name| context.health.flag(name, Scope::Ready);
     let (checks, registered) =
         (Checks { database: ready("database"), feed: ready("change-feed") }, ready("apiservice"));
-    context.serve_pages(HEALTH_ADDRESS, None).await?;
+    context.serve_endpoints(HEALTH_ADDRESS, None).await?;
 
     let serve = async {
         migrate(&db, &checks.database).await;
@@ -57,7 +57,8 @@ async fn run(args: Args, context: Context) -> anyhow::Result<()> {
         let follower = Follower::start(pipeline, checks);
         let api = Api { client, front_proxy, client_ca, jaeger_url: args.jaeger_url, db, follower, writer };
         tracing::info!(endpoint = %listener.endpoint(), "serving {}", API_GROUP.name);
-        // The APIService outlives this process: it does not affect discovery, and tells `why` that a recorder is expected.
+        // The APIService outlives this process: it does not affect discovery, and shows `trireme why` that a recorder
+        // is expected.
         tokio::join!(listener.serve(api), registrar.run(&registered));
     };
     context.shutdown.run_until_cancelled(serve).await;
@@ -72,7 +73,7 @@ async fn migrate(db: &Db, check: &Flag) {
         tracing::warn!(error, "waiting for the database");
         metrics::counter!("recorder_errors_total").increment(1);
         check.fail(error);
-        tokio::time::sleep(backoff.wait()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

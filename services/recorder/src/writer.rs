@@ -12,8 +12,8 @@ use crate::error::Error;
 use crate::model::AuditRecord;
 
 const PRUNE_INTERVAL: Duration = Duration::from_secs(30);
-/// Lets waiting writes in between the steps of a long prune.
-const PRUNE_PAUSE: Duration = Duration::from_millis(10);
+/// Lets queued writes run between the steps of a long prune.
+const PRUNE_STEP_DELAY: Duration = Duration::from_millis(10);
 
 pub(crate) struct Writer {
     db: Db,
@@ -43,7 +43,7 @@ impl Writer {
         let step = async move { db.prune(retention, now_micros()).await };
         context.wait(step.into_actor(self).map(|result, _, context: &mut Context<Self>| {
             let more = result.inspect_err(|error| tracing::warn!(%error, "failed to apply retention")).unwrap_or(false);
-            context.run_later(if more { PRUNE_PAUSE } else { PRUNE_INTERVAL }, Self::prune);
+            context.run_later(if more { PRUNE_STEP_DELAY } else { PRUNE_INTERVAL }, Self::prune);
         }));
     }
 }

@@ -50,8 +50,8 @@ pub struct Feasible<'a> {
     pub evaluated: usize,
 }
 
-/// Finds the nodes that the Pod can run on. The search begins at `start`, and advances it when only part of a large cluster
-/// is evaluated, so that all nodes get a turn.
+/// Finds the nodes that the Pod can run on. The search begins at `start`, and advances it when only part of a large
+/// cluster is evaluated, so that all nodes get a turn.
 pub fn filter<'a>(
     profile: &Profile,
     input: SchedulingInput<'a>,
@@ -60,13 +60,13 @@ pub fn filter<'a>(
     CycleState::new(profile, input)?.filter(start)
 }
 
-/// What the filter plugins have computed for one attempt to schedule a Pod.
+/// The state that the filter plugins have computed for one attempt to schedule a Pod.
 pub struct CycleState<'a> {
     snapshot: &'a Snapshot,
     checks: Vec<PluginCheck<'a>>,
     /// The only nodes worth checking, and the plugins that narrowed them down.
     node_names: Option<BTreeSet<String>>,
-    narrowing: Vec<&'static str>,
+    narrowed_by: Vec<&'static str>,
 }
 
 struct PluginCheck<'a> {
@@ -79,16 +79,16 @@ impl<'a> CycleState<'a> {
     /// Runs PreFilter. Fails if a plugin rules out every node.
     pub fn new(profile: &Profile, input: SchedulingInput<'a>) -> Result<Self, Box<Unschedulable>> {
         let snapshot = input.snapshot;
-        let mut state = Self { snapshot, checks: Vec::new(), node_names: None, narrowing: Vec::new() };
+        let mut state = Self { snapshot, checks: Vec::new(), node_names: None, narrowed_by: Vec::new() };
         for filter in &profile.filters {
             let check = match filter.prepare(input) {
                 Prepared::Skip => continue,
                 Prepared::Check(check) => check,
                 Prepared::Only(names, check) => {
-                    state.narrowing.push(filter.name());
+                    state.narrowed_by.push(filter.name());
                     state.node_names = Some(match state.node_names {
                         None => names,
-                        Some(before) => &before & &names,
+                        Some(previous) => &previous & &names,
                     });
                     check
                 }
@@ -116,8 +116,8 @@ impl<'a> CycleState<'a> {
         match &self.node_names {
             None => self.search(self.snapshot.nodes().iter(), results, start),
             Some(names) => {
-                let named: Vec<_> = names.iter().filter_map(|name| self.snapshot.node(name)).collect();
-                self.search(named.iter().copied(), results, start)
+                let nodes: Vec<_> = names.iter().filter_map(|name| self.snapshot.node(name)).collect();
+                self.search(nodes.iter().copied(), results, start)
             }
         }
     }
@@ -130,14 +130,14 @@ impl<'a> CycleState<'a> {
     ) -> Result<Feasible<'a>, Box<Unschedulable>> {
         let (local, shared): (Vec<_>, Vec<_>) = self.checks.iter().partition(|check| check.is_node_local);
         let count = candidates.len();
-        let (offset, enough) = (*start % count.max(1), feasible_nodes_to_find(count));
-        let mut feasible = Feasible { nodes: Vec::with_capacity(enough), evaluated: 0 };
+        let (offset, limit) = (*start % count.max(1), feasible_nodes_to_find(count));
+        let mut feasible = Feasible { nodes: Vec::with_capacity(limit), evaluated: 0 };
         for node in candidates.clone().skip(offset).chain(candidates.clone().take(offset)) {
             feasible.evaluated += 1;
-            let passes = |checks: &[&PluginCheck<'_>]| checks.iter().all(|one| one.check.passes(node));
+            let passes = |checks: &[&PluginCheck<'_>]| checks.iter().all(|entry| entry.check.passes(node));
             if results.feasible.get_or_compute(node, || passes(&local)) && passes(&shared) {
                 feasible.nodes.push(node);
-                if feasible.nodes.len() == enough {
+                if feasible.nodes.len() == limit {
                     break;
                 }
             }
@@ -149,20 +149,21 @@ impl<'a> CycleState<'a> {
     /// Collects the first rejection of each node.
     fn diagnose(&self, nodes: impl Iterator<Item = &'a Arc<NodeInfo>>) -> Box<Unschedulable> {
         let rejected = nodes.filter_map(|node| {
-            let rejection = self.checks.iter().find_map(|one| Some((one.plugin, one.check.check(node).err()?)))?;
+            let rejection =
+                self.checks.iter().find_map(|entry| Some((entry.plugin, entry.check.check(node).err()?)))?;
             Some((node.name().to_owned(), rejection))
         });
-        Box::new(Unschedulable::no_feasible_node(self.snapshot.nodes().len(), rejected.collect(), &self.narrowing))
+        Box::new(Unschedulable::no_feasible_node(self.snapshot.nodes().len(), rejected.collect(), &self.narrowed_by))
     }
 
     /// Runs Filter on a copy of a node from which these Pods were removed.
     pub(crate) fn check_without(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Rejection> {
-        self.checks.iter().try_for_each(|one| one.check.check_without(node, evicted))
+        self.checks.iter().try_for_each(|entry| entry.check.check_without(node, evicted))
     }
 
-    /// What the plugins must set aside on the chosen node.
+    /// The reservations that the plugins need on the chosen node.
     pub fn reservations(&self, node: &NodeInfo) -> Vec<Box<dyn Reservation>> {
-        self.checks.iter().filter_map(|one| one.check.reserve(node)).collect()
+        self.checks.iter().filter_map(|entry| entry.check.reserve(node)).collect()
     }
 }
 
@@ -173,15 +174,15 @@ pub fn score<'a>(
     feasible: &[&'a NodeInfo],
     ties: &mut dyn TieBreak,
 ) -> &'a NodeInfo {
-    feasible[best(&totals(profile, input, feasible), ties)]
+    feasible[select_best(&totals(profile, input, feasible), ties)]
 }
 
 /// The position of the highest total.
-pub(crate) fn best(totals: &[i64], ties: &mut dyn TieBreak) -> usize {
+pub(crate) fn select_best(totals: &[i64], ties: &mut dyn TieBreak) -> usize {
     let highest = totals.iter().max();
-    let mut equal = (0..totals.len()).filter(|at| totals.get(*at) == highest);
-    let count = equal.clone().count();
-    equal.nth(ties.pick(count).min(count.saturating_sub(1))).unwrap_or_default()
+    let mut tied = (0..totals.len()).filter(|at| totals.get(*at) == highest);
+    let count = tied.clone().count();
+    tied.nth(ties.pick(count).min(count.saturating_sub(1))).unwrap_or_default()
 }
 
 /// The weighted sums of the scores.
@@ -202,14 +203,14 @@ pub(crate) fn totals_reusing<'a>(
     }
     let mut scores = Vec::with_capacity(feasible.len());
     for (position, (weight, plugin)) in profile.scores.iter().enumerate() {
-        let Some(rate) = plugin.prepare(input, feasible) else { continue };
+        let Some(scorer) = plugin.prepare(input, feasible) else { continue };
         if plugin.is_node_local() {
             let cached = results.scores(position);
-            scores.extend(feasible.iter().map(|node| cached.get_or_compute(node, || rate.rate(node))));
+            scores.extend(feasible.iter().map(|node| cached.get_or_compute(node, || scorer.rate(node))));
         } else {
-            scores.extend(feasible.iter().map(|node| rate.rate(node)));
+            scores.extend(feasible.iter().map(|node| scorer.rate(node)));
         }
-        rate.normalize(feasible, &mut scores);
+        scorer.normalize(feasible, &mut scores);
         totals.iter_mut().zip(scores.drain(..)).for_each(|(total, score)| *total += weight * score);
     }
     totals
@@ -231,12 +232,12 @@ mod tests {
     use super::*;
     use crate::testing::{NodeBuilder, PodBuilder, node, pod};
 
-    fn place(nodes: Vec<NodeBuilder>, pods: Vec<PodBuilder>, wanted: PodBuilder) -> Result<String, String> {
+    fn schedule(nodes: Vec<NodeBuilder>, pods: Vec<PodBuilder>, incoming: PodBuilder) -> Result<String, String> {
         let mut cache = crate::cache::Cache::default();
         nodes.into_iter().for_each(|node| cache.set_node(node.build()));
         pods.into_iter().for_each(|pod| cache.set_pod(pod.info()));
-        let (snapshot, wanted, replicas) = (cache.snapshot(), wanted.info(), Selector::everything());
-        let input = SchedulingInput { pod: &wanted, snapshot: &snapshot, replicas: &replicas };
+        let (snapshot, incoming, replicas) = (cache.snapshot(), incoming.info(), Selector::everything());
+        let input = SchedulingInput { pod: &incoming, snapshot: &snapshot, replicas: &replicas };
         let profile = Profile::default();
         match filter(&profile, input, &mut 0) {
             Ok(feasible) => Ok(score(&profile, input, &feasible.nodes, &mut First).name().to_owned()),
@@ -246,14 +247,14 @@ mod tests {
 
     #[test]
     fn selects_the_least_allocated_node() {
-        let placed = place(vec![node("a"), node("b")], vec![pod("x").cpu("2").on("a")], pod("p").cpu("1"));
+        let placed = schedule(vec![node("a"), node("b")], vec![pod("x").cpu("2").on("a")], pod("p").cpu("1"));
         assert_eq!(placed.as_deref(), Ok("b"));
     }
 
     #[test]
     fn soft_taints_outweigh_free_resources() {
         let nodes = vec![node("a"), node("b").taint("k", "PreferNoSchedule")];
-        let placed = place(nodes, vec![pod("x").cpu("1").on("a")], pod("p").cpu("1"));
+        let placed = schedule(nodes, vec![pod("x").cpu("1").on("a")], pod("p").cpu("1"));
         assert_eq!(placed.as_deref(), Ok("a"));
     }
 
@@ -262,14 +263,14 @@ mod tests {
         let nodes = vec![node("a").taint("k", "NoSchedule"), node("b"), node("c")];
         let full = vec![pod("x").cpu("4").on("b"), pod("y").cpu("4").on("c")];
         assert_eq!(
-            place(nodes, full, pod("p").cpu("1")).unwrap_err(),
+            schedule(nodes, full, pod("p").cpu("1")).unwrap_err(),
             "0/3 nodes are available: 1 node(s) had untolerated taint(s), 2 Insufficient cpu."
         );
-        assert_eq!(place(vec![], vec![], pod("p")).unwrap_err(), "no nodes available to schedule pods");
+        assert_eq!(schedule(vec![], vec![], pod("p")).unwrap_err(), "no nodes available to schedule pods");
     }
 
     #[test]
-    fn large_clusters_are_searched_in_parts() {
+    fn only_part_of_a_large_cluster_is_searched() {
         assert_eq!(feasible_nodes_to_find(99), 99);
         assert_eq!(feasible_nodes_to_find(100), 100);
         assert_eq!(feasible_nodes_to_find(1000), 420);

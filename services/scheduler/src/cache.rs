@@ -1,7 +1,7 @@
 //! The scheduler's view of the cluster: nodes, their Pods, and the Pods that it has just placed.
 //!
-//! A placed Pod is *assumed*: it counts against its node's resources at once, before the binding appears in the watch. The
-//! watch event confirms it, and a failed binding removes it.
+//! A placed Pod is *assumed*: it counts against its node's resources at once, before the binding appears in the watch.
+//! The watch event confirms it, and a failed binding removes it.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::snapshot::Snapshot;
 pub struct Cache {
     snapshot: Snapshot,
     /// Pods by UID, including those on unknown nodes.
-    pods: HashMap<String, Placed>,
+    pods: HashMap<String, PodState>,
     /// The node names and UIDs of the Pods on unknown nodes.
     orphans: BTreeSet<(String, String)>,
     /// Preempting Pods by UID, with their nominated nodes.
@@ -24,7 +24,7 @@ pub struct Cache {
 }
 
 #[derive(Debug)]
-struct Placed {
+struct PodState {
     pod: Arc<PodInfo>,
     node: String,
     assumed: bool,
@@ -44,8 +44,8 @@ impl Cache {
     }
 
     fn adopt_orphans(&mut self, node: &str) -> Vec<Arc<PodInfo>> {
-        let from = self.orphans.range((node.to_owned(), String::new())..);
-        let adopted: Vec<_> = from.take_while(|(name, _)| name == node).cloned().collect();
+        let range = self.orphans.range((node.to_owned(), String::new())..);
+        let adopted: Vec<_> = range.take_while(|(name, _)| name == node).cloned().collect();
         adopted.iter().for_each(|orphan| {
             self.orphans.remove(orphan);
         });
@@ -67,17 +67,17 @@ impl Cache {
     /// Adds or updates a bound Pod, which may have been assumed.
     pub fn set_pod(&mut self, pod: Arc<PodInfo>) {
         let node = pod.node_name().to_owned();
-        self.place(pod, node, false);
+        self.insert_pod(pod, node, false);
     }
 
     /// Counts a Pod against a node while its binding is in flight.
     pub fn assume(&mut self, pod: Arc<PodInfo>, node: &str) {
-        self.place(pod, node.to_owned(), true);
+        self.insert_pod(pod, node.to_owned(), true);
     }
 
     /// Removes an assumed Pod after its binding has failed. A Pod that was seen bound meanwhile stays.
     pub fn forget(&mut self, uid: &str) {
-        if self.pods.get(uid).is_some_and(|placed| placed.assumed) {
+        if self.pods.get(uid).is_some_and(|state| state.assumed) {
             self.remove_pod(uid);
         }
     }
@@ -85,7 +85,7 @@ impl Cache {
     /// Removes all assumed Pods, because another scheduler has taken over.
     pub fn forget_all(&mut self) {
         let assumed: Vec<String> =
-            self.pods.iter().filter(|(_, placed)| placed.assumed).map(|(uid, _)| uid.clone()).collect();
+            self.pods.iter().filter(|(_, state)| state.assumed).map(|(uid, _)| uid.clone()).collect();
         assumed.iter().for_each(|uid| {
             self.remove_pod(uid);
         });
@@ -93,12 +93,12 @@ impl Cache {
 
     /// Whether a pod is assumed.
     pub fn is_assumed(&self, uid: &str) -> bool {
-        self.pods.get(uid).is_some_and(|placed| placed.assumed)
+        self.pods.get(uid).is_some_and(|state| state.assumed)
     }
 
     /// A bound or assumed pod.
     pub fn pod(&self, uid: &str) -> Option<&Arc<PodInfo>> {
-        self.pods.get(uid).map(|placed| &placed.pod)
+        self.pods.get(uid).map(|state| &state.pod)
     }
 
     /// Reserves the node's resources for a preempting Pod against Pods of equal or lower priority.
@@ -113,19 +113,19 @@ impl Cache {
 
     /// Removes a Pod.
     pub fn remove_pod(&mut self, uid: &str) -> Option<Arc<PodInfo>> {
-        let placed = self.pods.remove(uid)?;
-        if !self.snapshot.remove_pod(&placed.node, &placed.pod) {
-            self.orphans.remove(&(placed.node, uid.to_owned()));
+        let state = self.pods.remove(uid)?;
+        if !self.snapshot.remove_pod(&state.node, &state.pod) {
+            self.orphans.remove(&(state.node, uid.to_owned()));
         }
-        Some(placed.pod)
+        Some(state.pod)
     }
 
-    fn place(&mut self, pod: Arc<PodInfo>, node: String, assumed: bool) {
+    fn insert_pod(&mut self, pod: Arc<PodInfo>, node: String, assumed: bool) {
         self.remove_pod(pod.uid());
         if !self.snapshot.add_pod(&node, &pod) {
             self.orphans.insert((node.clone(), pod.uid().to_owned()));
         }
-        self.pods.insert(pod.uid().to_owned(), Placed { pod, node, assumed });
+        self.pods.insert(pod.uid().to_owned(), PodState { pod, node, assumed });
     }
 
     /// Records a namespace's labels.
@@ -143,7 +143,7 @@ impl Cache {
         self.snapshot.storage()
     }
 
-    /// The storage objects, to change them. This copies them if a snapshot is still alive.
+    /// Mutable access to the storage objects. This copies them if a snapshot is still alive.
     pub fn storage_mut(&mut self) -> &mut Storage {
         self.snapshot.storage_mut()
     }
@@ -152,7 +152,7 @@ impl Cache {
     /// copies the cluster; [`Self::with_snapshot_for`] does not.
     pub fn snapshot_for(&self, pod: &PodInfo) -> Snapshot {
         let mut snapshot = self.snapshot();
-        for (other, node) in self.nominated_before(pod) {
+        for (other, node) in self.nominated_ahead_of(pod) {
             snapshot.add_pod(&node, &other);
         }
         snapshot
@@ -160,7 +160,7 @@ impl Cache {
 
     /// Calls `read` with what [`Self::snapshot_for`] would return.
     pub fn with_snapshot_for<T>(&mut self, pod: &PodInfo, read: impl FnOnce(&Snapshot) -> T) -> T {
-        let nominated = self.nominated_before(pod);
+        let nominated = self.nominated_ahead_of(pod);
         for (other, node) in &nominated {
             self.snapshot.add_pod(node, other);
         }
@@ -172,11 +172,11 @@ impl Cache {
     }
 
     /// The nominated Pods that take precedence over this one, with their nodes.
-    fn nominated_before(&self, pod: &PodInfo) -> Vec<(Arc<PodInfo>, String)> {
-        let counts = |other: &PodInfo| {
+    fn nominated_ahead_of(&self, pod: &PodInfo) -> Vec<(Arc<PodInfo>, String)> {
+        let takes_precedence = |other: &PodInfo| {
             other.uid() != pod.uid() && other.priority() >= pod.priority() && !self.pods.contains_key(other.uid())
         };
-        self.nominated.values().filter(|(other, _)| counts(other)).cloned().collect()
+        self.nominated.values().filter(|(other, _)| takes_precedence(other)).cloned().collect()
     }
 
     /// A snapshot of the cluster. The next change copies the cluster if the snapshot is still alive.
@@ -201,18 +201,18 @@ mod tests {
     fn an_assumed_pod_counts_until_forgotten() {
         let mut cache = Cache::default();
         cache.set_node(node("n1").build());
-        let placed = pod("p").cpu("1").info();
-        cache.assume(placed.clone(), "n1");
+        let assumed = pod("p").cpu("1").info();
+        cache.assume(assumed.clone(), "n1");
         let used = |cache: &Cache| cache.snapshot().node("n1").unwrap().requested().milli_cpu;
         assert_eq!(used(&cache), 1000);
         cache.set_pod(pod("p").cpu("1").on("n1").info());
         assert_eq!(used(&cache), 1000);
-        cache.forget(placed.uid());
+        cache.forget(assumed.uid());
         assert_eq!(used(&cache), 1000, "a confirmed pod is not forgotten");
-        cache.remove_pod(placed.uid());
+        cache.remove_pod(assumed.uid());
         assert_eq!(used(&cache), 0);
-        cache.assume(placed.clone(), "n1");
-        cache.forget(placed.uid());
+        cache.assume(assumed.clone(), "n1");
+        cache.forget(assumed.uid());
         assert_eq!(used(&cache), 0);
     }
 

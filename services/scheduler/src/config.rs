@@ -67,7 +67,7 @@ mod tests {
             "--kubeconfig=/etc/kubernetes/scheduler.conf",
             "--leader-elect=true",
         ]);
-        assert!(config.serving.delegation.is_asked_for() && !config.serving.delegation.authentication_skip_lookup);
+        assert!(config.serving.delegation.is_configured() && !config.serving.delegation.authentication_skip_lookup);
         assert_eq!(config.serving.delegation.authorization_always_allow_paths, ["/healthz", "/readyz", "/livez"]);
     }
 }

@@ -26,7 +26,7 @@ pub struct Unschedulable {
 
 impl Unschedulable {
     pub(crate) fn rejected_in_pre_filter(nodes: usize, reason: String, plugin: &'static str) -> Self {
-        // Kubernetes appends this to every refusal, from a PostFilter plugin that misses its cycle state.
+        // Kubernetes appends this to every PreFilter rejection, from a PostFilter plugin that misses its cycle state.
         let preemption = "not found".to_owned();
         Self { nodes, refusal: Some(reason), plugins: BTreeSet::from([plugin]), preemption, ..Self::default() }
     }
@@ -34,12 +34,12 @@ impl Unschedulable {
     pub(crate) fn no_feasible_node(
         nodes: usize,
         rejected: BTreeMap<String, (&'static str, Rejection)>,
-        narrowing: &[&'static str],
+        narrowed_by: &[&'static str],
     ) -> Self {
         let mut plugins: BTreeSet<&'static str> = rejected.values().map(|(plugin, _)| *plugin).collect();
-        plugins.extend(narrowing);
+        plugins.extend(narrowed_by);
         let absent =
-            (!narrowing.is_empty()).then(|| format!("node(s) didn't satisfy plugin(s) [{}]", narrowing.join(" ")));
+            (!narrowed_by.is_empty()).then(|| format!("node(s) didn't satisfy plugin(s) [{}]", narrowed_by.join(" ")));
         let rejections = rejected.into_iter().map(|(node, (_, rejection))| (node, rejection)).collect();
         Self { nodes, rejections, absent, plugins, ..Self::default() }
     }
@@ -58,9 +58,9 @@ impl Unschedulable {
         if let Some(absent) = self.absent.as_deref().filter(|_| self.rejections.len() < self.nodes) {
             *reasons.entry(absent).or_default() += self.nodes - self.rejections.len();
         }
-        let mut counted: Vec<String> = reasons.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
-        counted.sort_unstable();
-        counted
+        let mut entries: Vec<String> = reasons.into_iter().map(|(reason, count)| format!("{count} {reason}")).collect();
+        entries.sort_unstable();
+        entries
     }
 }
 

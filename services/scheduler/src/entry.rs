@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use trireme_service::{Harness, complain};
+use trireme_service::{Harness, report_startup_error};
 
 use crate::Config;
 
@@ -10,7 +10,7 @@ use crate::Config;
 pub fn main() -> ExitCode {
     let config: Config = match trireme_service::parse() {
         Ok(config) => config,
-        Err(error) => return complain("scheduler", &error.into()),
+        Err(error) => return report_startup_error("scheduler", &error.into()),
     };
     Harness::new("scheduler", config.common.clone())
         .run(|context| async move { Ok(crate::run(context, config).await?) })

@@ -50,7 +50,7 @@ impl EquivalenceCache {
     /// other Pod has its signature.
     pub(crate) fn results(&mut self, input: SchedulingInput<'_>) -> Option<&mut NodeResults> {
         let is_shared = input.pod.node_affinity.named_nodes().is_none();
-        is_shared.then(|| self.0.get_or_insert_with(Signature::of(input), |_| NodeResults::default()))
+        is_shared.then(|| self.0.get_or_insert_with(Signature::new(input), |_| NodeResults::default()))
     }
 
     /// Frees the results that were not used since the previous call.
@@ -67,13 +67,13 @@ impl EquivalenceCache {
 // === impl Signature ===
 
 impl Signature {
-    fn of(SchedulingInput { pod, snapshot, .. }: SchedulingInput<'_>) -> Self {
+    fn new(SchedulingInput { pod, snapshot, .. }: SchedulingInput<'_>) -> Self {
         Self {
             requests: pod.requests.clone(),
             scoring_requests: pod.scoring_requests.clone(),
             ports: pod.ports.clone(),
             node_name: pod.node_name().to_owned(),
-            node_selection: NodeSelection::of(pod),
+            node_selection: NodeSelection::from_pod(pod),
             tolerations: pod.tolerations().to_vec(),
             image_spread: snapshot.image_spread(pod),
         }

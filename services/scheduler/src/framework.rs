@@ -1,8 +1,8 @@
 //! The plugin traits. The algorithm knows plugins only by these, and plugins do not know each other.
 //!
-//! A plugin prepares once per Pod, which is Kubernetes' PreFilter and PreScore: it does the work that does not depend on the
-//! node, or skips the Pod. The prepared [`Check`] is the plugin's cycle state and is called for each node. Once a node is
-//! chosen it can leave a [`Reservation`], which carries that state through Reserve, PreBind and Permit.
+//! A plugin prepares once per Pod, which is Kubernetes' PreFilter and PreScore: it does the work that does not depend
+//! on the node, or skips the Pod. The prepared [`Check`] is the plugin's cycle state and is called for each node. Once
+//! a node is chosen it can leave a [`Reservation`], which carries that state through Reserve, PreBind and Permit.
 
 use std::collections::BTreeSet;
 use std::pin::Pin;
@@ -112,13 +112,13 @@ pub trait Check {
         self.check(node)
     }
 
-    /// What the plugin must set aside for the Pod on the chosen node, which has passed [`Self::check`].
+    /// The plugin's reservation for the Pod on the chosen node, which has passed [`Self::check`].
     fn reserve(&self, _node: &NodeInfo) -> Option<Box<dyn Reservation>> {
         None
     }
 }
 
-/// Something that a plugin sets aside for a Pod, from the choice of its node until it is bound.
+/// Resources that a plugin reserves for a Pod, from the choice of its node until it is bound.
 pub trait Reservation: Send + Sync {
     /// The plugin's name.
     fn plugin(&self) -> &'static str;
@@ -174,7 +174,7 @@ pub trait Filter: Send + Sync {
 }
 
 /// Scores nodes for one Pod.
-pub trait Rate {
+pub trait Scorer {
     /// The node's raw score.
     fn rate(&self, node: &NodeInfo) -> i64;
 
@@ -193,7 +193,7 @@ pub trait Score: Send + Sync {
     }
 
     /// Computes the cycle state (PreScore); `None` if all nodes would score the same.
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>>;
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>>;
 }
 
 /// Scales scores so that the highest is [`MAX_SCORE`]; reversed, the highest becomes 0.
@@ -204,6 +204,11 @@ pub fn normalize_to_max(scores: &mut [i64], reversed: bool) {
         *score = if reversed { MAX_SCORE - scaled } else { scaled };
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+pub use self::Scorer as Rate;
 
 #[cfg(test)]
 mod tests {

@@ -7,14 +7,14 @@
 //! An attempt does not visit the cluster's Pods. The snapshot keeps counts per topology domain up to date, and the
 //! `equivalence` cache reuses per-node results among identical Pods.
 //!
-//! One supervised actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a time, and never
-//! waits for the network: bindings and status updates are written by tasks.
+//! One supervised actor (`driver`) owns the queue and the cache. It receives informer events, schedules one Pod at a
+//! time, and never waits for the network: bindings and status updates are written by tasks.
 //!
 //! Invariants:
-//! - Only the holder of the lease schedules, and only once its informers have caught up with that lease. All its writes are
-//!   fenced, and losing the lease pauses it.
-//! - A Pod is assumed in the cache before its binding is written, and forgotten if that fails, so two Pods never get the same
-//!   resources.
+//! - Only the holder of the lease schedules, and only once its informers have caught up with that lease. All its writes
+//!   are fenced, and losing the lease pauses it.
+//! - A Pod is assumed in the cache before its binding is written, and forgotten if that fails, so two Pods never get
+//!   the same resources.
 //! - An unschedulable Pod is retried after an event that may help it, and after five minutes in any case.
 //!
 //! Not implemented: dynamic resources, extenders, profiles, resizing in place.
@@ -55,7 +55,7 @@ pub async fn run(context: Context, config: Config) -> Result<(), Error> {
     let reachable = context.health.flag("apiserver", Scope::Ready);
     reachable.fail("waiting for the API server");
     let guard = delegation::guard(&config.serving, &tasks)?;
-    context.serve_secure_pages(&config.serving, config.secure_port, guard).await?;
+    context.serve_secure_endpoints(&config.serving, config.secure_port, guard).await?;
 
     let host_name = trireme_service::hostname()?;
     let settings = leases::Settings::single("trireme-scheduler-0", host_name.clone()).duration(config.claim_duration);

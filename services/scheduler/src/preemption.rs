@@ -1,7 +1,7 @@
 //! Preemption: selects the Pods to evict so that one of higher priority fits.
 //!
-//! On each node where it could help, all Pods of lower priority are removed. If the Pod then fits, as many as possible are
-//! added back, highest priority first. The node whose victims cause the least disruption is chosen.
+//! On each node where it could help, all Pods of lower priority are removed. If the Pod then fits, as many as possible
+//! are added back, highest priority first. The node whose victims cause the least disruption is chosen.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,7 +16,7 @@ use crate::framework::{Rejection, SchedulingInput};
 use crate::model::{NodeInfo, PodInfo};
 use crate::plugins::Profile;
 
-/// What preemption needs of a PodDisruptionBudget.
+/// The parts of a PodDisruptionBudget that preemption reads.
 #[derive(Debug, Clone)]
 pub struct Budget {
     /// Namespace of the budget and its pods.
@@ -48,21 +48,21 @@ pub struct Victims {
 }
 
 /// Selects the victims.
-pub fn find(profile: &Profile, input: SchedulingInput<'_>, found: &Unschedulable, budgets: &[Budget]) -> Outcome {
+pub fn find(profile: &Profile, input: SchedulingInput<'_>, diagnosis: &Unschedulable, budgets: &[Budget]) -> Outcome {
     let no_victims = |message: String| Outcome { message: format!("preemption: {message}"), victims: None };
     if !input.pod.may_preempt() {
         return no_victims("not eligible due to preemptionPolicy=Never.".to_owned());
     }
-    if is_waiting_for_victims(input, found) {
+    if is_waiting_for_victims(input, diagnosis) {
         return no_victims("not eligible due to a terminating pod on the nominated node.".to_owned());
     }
     let state = match CycleState::new(profile, input) {
         Ok(state) => state,
-        Err(refusal) => return no_victims(refusal.to_string()),
+        Err(rejected) => return no_victims(rejected.to_string()),
     };
     let mut candidates = Vec::new();
     let mut failures = BTreeMap::new();
-    for (name, rejection) in &found.rejections {
+    for (name, rejection) in &diagnosis.rejections {
         let Some(node) = input.snapshot.node(name).filter(|_| rejection.preemptible) else { continue };
         match victims_on(&state, input, node, budgets) {
             Ok(victims) => candidates.push(victims),
@@ -82,7 +82,7 @@ pub fn find(profile: &Profile, input: SchedulingInput<'_>, found: &Unschedulable
         },
         None => {
             let unschedulable = Unschedulable {
-                nodes: found.nodes,
+                nodes: diagnosis.nodes,
                 rejections: failures,
                 absent: Some("Preemption is not helpful for scheduling".to_owned()),
                 ..Unschedulable::default()
@@ -93,9 +93,9 @@ pub fn find(profile: &Profile, input: SchedulingInput<'_>, found: &Unschedulable
 }
 
 /// Whether the victims of an earlier attempt are still terminating.
-fn is_waiting_for_victims(input: SchedulingInput<'_>, found: &Unschedulable) -> bool {
+fn is_waiting_for_victims(input: SchedulingInput<'_>, diagnosis: &Unschedulable) -> bool {
     let name = input.pod.nominated_node();
-    let unresolvable = found.rejections.get(name).is_some_and(|rejection| !rejection.preemptible);
+    let unresolvable = diagnosis.rejections.get(name).is_some_and(|rejection| !rejection.preemptible);
     let Some(node) = input.snapshot.node(name).filter(|_| !unresolvable) else { return false };
     node.pods().iter().any(|pod| pod.priority() < input.pod.priority() && pod.is_preempted())
 }
@@ -113,22 +113,22 @@ fn victims_on(
     if lower_priority.is_empty() {
         return Err(Rejection::unresolvable("No preemption victims found for incoming pod"));
     }
-    let mut without = node.clone();
+    let mut reduced = node.clone();
     for pod in &lower_priority {
-        without.remove_pod(pod.uid());
+        reduced.remove_pod(pod.uid());
     }
     let mut evicted = lower_priority.clone();
-    state.check_without(&without, &evicted)?;
+    state.check_without(&reduced, &evicted)?;
     lower_priority.sort_by_key(|pod| importance(pod));
-    let (protected, free) = by_budget(lower_priority, budgets);
+    let (protected, unprotected) = partition_by_budget(lower_priority, budgets);
     let mut violations = 0;
     for (pod, is_protected) in
-        protected.into_iter().map(|pod| (pod, true)).chain(free.into_iter().map(|pod| (pod, false)))
+        protected.into_iter().map(|pod| (pod, true)).chain(unprotected.into_iter().map(|pod| (pod, false)))
     {
-        without.add_pod(pod.clone());
+        reduced.add_pod(pod.clone());
         evicted.retain(|other| !Arc::ptr_eq(other, &pod));
-        if state.check_without(&without, &evicted).is_err() {
-            without.remove_pod(pod.uid());
+        if state.check_without(&reduced, &evicted).is_err() {
+            reduced.remove_pod(pod.uid());
             evicted.push(pod);
             violations += usize::from(is_protected);
         }
@@ -143,17 +143,17 @@ fn importance(pod: &PodInfo) -> (Reverse<i32>, Option<Timestamp>) {
 }
 
 /// Splits Pods into those whose eviction would violate a disruption budget, and the others.
-fn by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>, Vec<Arc<PodInfo>>) {
-    let mut left: Vec<i64> = budgets.iter().map(|budget| budget.allowed).collect();
+fn partition_by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>, Vec<Arc<PodInfo>>) {
+    let mut remaining: Vec<i64> = budgets.iter().map(|budget| budget.allowed).collect();
     pods.into_iter().partition(|pod| {
         let mut violates = false;
-        for (budget, left) in budgets.iter().zip(&mut left) {
+        for (budget, remaining) in budgets.iter().zip(&mut remaining) {
             let covered = budget.namespace == pod.namespace()
                 && !budget.selector.is_empty()
                 && budget.selector.matches(pod.labels());
             if covered {
-                *left -= 1;
-                violates |= *left < 0;
+                *remaining -= 1;
+                violates |= *remaining < 0;
             }
         }
         violates
@@ -163,8 +163,8 @@ fn by_budget(pods: Vec<Arc<PodInfo>>, budgets: &[Budget]) -> (Vec<Arc<PodInfo>>,
 // === impl Victims ===
 
 impl Victims {
-    /// The cost of these evictions, compared in order: violated budgets, the highest priority, the sum of priorities, the
-    /// number of victims, and how long they have run.
+    /// The cost of these evictions, compared in order: violated budgets, the highest priority, the sum of priorities,
+    /// the number of victims, and how long they have run.
     fn cost(&self) -> (usize, i32, i64, usize, Reverse<Option<Timestamp>>) {
         let highest = self.pods.first().map_or(i32::MIN, |pod| pod.priority());
         let sum = self.pods.iter().map(|pod| i64::from(pod.priority()) - i64::from(i32::MIN)).sum();
@@ -184,14 +184,14 @@ mod tests {
     fn preempt(
         nodes: Vec<NodeBuilder>,
         pods: Vec<PodBuilder>,
-        wanted: PodBuilder,
+        preemptor: PodBuilder,
         budgets: &[Budget],
     ) -> (String, Vec<String>) {
         let mut cache = crate::cache::Cache::default();
         nodes.into_iter().for_each(|node| cache.set_node(node.build()));
         pods.into_iter().for_each(|pod| cache.set_pod(pod.info()));
-        let (snapshot, wanted, replicas) = (cache.snapshot(), wanted.info(), Selector::everything());
-        let input = SchedulingInput { pod: &wanted, snapshot: &snapshot, replicas: &replicas };
+        let (snapshot, preemptor, replicas) = (cache.snapshot(), preemptor.info(), Selector::everything());
+        let input = SchedulingInput { pod: &preemptor, snapshot: &snapshot, replicas: &replicas };
         let profile = Profile::default();
         let mut unschedulable = algorithm::filter(&profile, input, &mut 0).unwrap_err();
         let outcome = find(&profile, input, &unschedulable, budgets);
@@ -256,14 +256,14 @@ mod tests {
         };
         let budget =
             Budget { namespace: "default".to_owned(), selector: Selector::parse("app=db").unwrap(), allowed: 0 };
-        let wanted = || pod("p").cpu("2").priority(1000);
+        let preemptor = || pod("p").cpu("2").priority(1000);
         let nodes = || vec![node("n1"), node("n2")];
-        assert_eq!(preempt(nodes(), running(), wanted(), &[]).1, ["a"]);
-        assert_eq!(preempt(nodes(), running(), wanted(), std::slice::from_ref(&budget)).1, ["b"]);
+        assert_eq!(preempt(nodes(), running(), preemptor(), &[]).1, ["a"]);
+        assert_eq!(preempt(nodes(), running(), preemptor(), std::slice::from_ref(&budget)).1, ["b"]);
     }
 
     #[test]
-    fn a_pod_with_terminating_victims_preempts_no_more() {
+    fn no_preemption_with_terminating_victims_or_policy_never() {
         let terminating = pod("v")
             .cpu("3")
             .priority(1)
@@ -273,8 +273,8 @@ mod tests {
                 &["status", "conditions"],
                 json!([{"type": "DisruptionTarget", "status": "True", "reason": "PreemptionByScheduler"}]),
             );
-        let wanted = pod("p").cpu("3").priority(1000).set(&["status", "nominatedNodeName"], "n1".into());
-        let (message, victims) = preempt(vec![node("n1")], vec![terminating], wanted, &[]);
+        let preemptor = pod("p").cpu("3").priority(1000).set(&["status", "nominatedNodeName"], "n1".into());
+        let (message, victims) = preempt(vec![node("n1")], vec![terminating], preemptor, &[]);
         assert!(victims.is_empty());
         assert_eq!(
             message,

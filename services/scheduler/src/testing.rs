@@ -61,7 +61,7 @@ impl PodBuilder {
         self.set(&["metadata", "labels", key], value.into())
     }
 
-    pub(crate) fn named(self, name: &str) -> Self {
+    pub(crate) fn with_name(self, name: &str) -> Self {
         self.set(&["metadata", "name"], name.into()).set(&["metadata", "uid"], name.into())
     }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use trireme_proto::raft::v1::SnapshotMeta;
 
-use crate::data_dir::{self, SEED};
+use crate::data_dir::{self, SEED_FILE};
 use crate::error::{Error, Result};
 use crate::mvcc::{SnapshotReader, State, write_snapshot};
 
@@ -18,7 +18,8 @@ pub fn verify(snapshot: &mut dyn Read) -> Result<i64> {
 
 /// The initial data of a restored cluster.
 ///
-/// A seed does not depend on the new members' number or URLs: each member combines it with its flags at its first start.
+/// A seed does not depend on the new members' number or URLs: each member combines it with its flags at its first
+/// start.
 #[derive(Debug)]
 pub struct Seed {
     state: State,
@@ -27,15 +28,16 @@ pub struct Seed {
 impl Seed {
     /// Loads and verifies a snapshot from the Maintenance service, and raises its revision by `bump`.
     ///
-    /// The original cluster may have continued after the snapshot, so clients may know later revisions. If `bump` exceeds
-    /// their number, all of them are compacted in the restored cluster, and those clients list again.
+    /// The original cluster may have continued after the snapshot, so clients may know later revisions. If `bump`
+    /// exceeds the number of those revisions, all of them are compacted in the restored cluster, and those clients list
+    /// again.
     ///
     /// # Errors
     /// As for [`verify`].
     pub fn read(snapshot: &mut dyn Read, bump: i64) -> Result<Self> {
         let (state, _) = SnapshotReader::open(snapshot)?.read()?;
         let revision = state.revision.checked_add(bump.max(1)).ok_or(Error::FutureRevision)?;
-        Ok(Self { state: state.continued_at(revision, uuid::Uuid::new_v4().to_string()) })
+        Ok(Self { state: state.rebased_at(revision, uuid::Uuid::new_v4().to_string()) })
     }
 
     /// The revision at which the restored cluster starts.
@@ -55,8 +57,8 @@ impl Seed {
     /// # Errors
     /// The directory cannot be written.
     pub fn write(&self, data_dir: &Path) -> Result<()> {
-        data_dir::make_dir(data_dir).map_err(|e| Error::file(data_dir, e))?;
-        data_dir::write_durably(data_dir, SEED, |out| {
+        data_dir::create_dir_durably(data_dir).map_err(|e| Error::file(data_dir, e))?;
+        data_dir::write_durably(data_dir, SEED_FILE, |out| {
             write_snapshot(&self.state, SnapshotMeta::default(), 0, out).map(drop)
         })
     }

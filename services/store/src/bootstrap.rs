@@ -13,7 +13,7 @@ pub(crate) async fn identify(
     dir: &DataDir,
     tls: Option<Arc<rustls::ClientConfig>>,
 ) -> Result<Identity> {
-    let from_flags = Identity { cluster_id: cluster.id, member_id: cluster.me };
+    let from_flags = Identity { cluster_id: cluster.id, member_id: cluster.local_id };
     if let Some((stored, name)) = dir.identity()? {
         let reason = match name {
             _ if stored == from_flags => return Ok(stored),
@@ -32,7 +32,7 @@ pub(crate) async fn identify(
                 "a restored member starts a new cluster: use --initial-cluster-state=new".into(),
             ));
         }
-        true => raft::discover(cluster.me, &cluster.members, tls).await?.unwrap_or(from_flags),
+        true => raft::discover(cluster.local_id, &cluster.members, tls).await?.unwrap_or(from_flags),
     };
     dir.initialize(identity, &config.name)?;
     Ok(identity)

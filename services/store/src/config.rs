@@ -75,8 +75,8 @@ pub struct Config {
     /// --trusted-ca-file.
     #[arg(long)]
     pub metrics_trusted_ca_file: Option<PathBuf>,
-    /// Maximum number of log entries between snapshots. Each entry is one batch of writes.
-    #[arg(long, default_value_t = SNAPSHOT_COUNT)]
+    /// Log entries (batches of writes) after which a snapshot is taken, once the log is half the size of the data.
+    #[arg(long, default_value_t = DEFAULT_SNAPSHOT_COUNT)]
     pub snapshot_count: usize,
     /// etcd's feature gates, as Name=true. Only InitialCorruptCheck is accepted, and that check always runs.
     #[arg(long, value_delimiter = ',', value_parser = parse_gate)]
@@ -106,14 +106,14 @@ pub struct Config {
 pub(crate) struct Cluster {
     /// The cluster ID.
     pub id: u64,
-    /// This member's id.
-    pub me: u64,
+    /// This member's ID.
+    pub local_id: u64,
     /// All members.
     pub members: BTreeMap<u64, Member>,
 }
 
 /// The default of `--snapshot-count`.
-const SNAPSHOT_COUNT: usize = 50_000;
+const DEFAULT_SNAPSHOT_COUNT: usize = 50_000;
 
 /// The data is always checked when it is loaded at startup. Other gates are rejected: they would have no effect, and
 /// the operator would rely on them.
@@ -125,7 +125,7 @@ fn parse_gate(text: &str) -> std::result::Result<String, String> {
     }
 }
 
-fn id_of(parts: &[&str]) -> u64 {
+fn hash_id(parts: &[&str]) -> u64 {
     let mut hash = Sha256::new();
     for part in parts {
         hash.update(part.as_bytes());
@@ -138,14 +138,14 @@ fn id_of(parts: &[&str]) -> u64 {
 }
 
 /// Formats a URL for IDs and records, without the trailing slash that parsing adds.
-pub(crate) fn url_text(url: &Url) -> String {
+pub(crate) fn format_url(url: &Url) -> String {
     url.as_str().trim_end_matches('/').to_owned()
 }
 
 impl Config {
     /// The number of entries between snapshots. Zero means the default, as in etcd.
     pub(crate) fn snapshot_entries(&self) -> usize {
-        if self.snapshot_count == 0 { SNAPSHOT_COUNT } else { self.snapshot_count }
+        if self.snapshot_count == 0 { DEFAULT_SNAPSHOT_COUNT } else { self.snapshot_count }
     }
 
     /// Whether this member belongs to a cluster that was bootstrapped without these flags.
@@ -162,7 +162,7 @@ impl Config {
     pub(crate) fn client_urls(&self) -> Vec<String> {
         let urls =
             if self.advertise_client_urls.is_empty() { &self.listen_client_urls } else { &self.advertise_client_urls };
-        urls.iter().map(url_text).collect()
+        urls.iter().map(format_url).collect()
     }
 
     /// The quota in bytes.
@@ -177,42 +177,44 @@ impl Config {
 
     /// Computes the members and their IDs.
     pub(crate) fn cluster(&self) -> Result<Cluster> {
-        let mut named: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        let mut urls_by_name: BTreeMap<String, Vec<String>> = BTreeMap::new();
         match &self.initial_cluster {
             None => {
-                named.insert(self.name.clone(), self.initial_advertise_peer_urls.iter().map(url_text).collect());
+                urls_by_name
+                    .insert(self.name.clone(), self.initial_advertise_peer_urls.iter().map(format_url).collect());
             }
             Some(list) => {
                 for part in list.split(',').filter(|p| !p.is_empty()) {
                     let (name, url) = part
                         .split_once('=')
-                        .ok_or_else(|| Error::Config(format!("--initial-cluster: {part}: not name=url")))?;
+                        .ok_or_else(|| Error::Config(format!("--initial-cluster: {part}: expected name=url")))?;
                     let url = Url::parse(url).map_err(|e| Error::Config(format!("--initial-cluster: {url}: {e}")))?;
-                    named.entry(name.to_owned()).or_default().push(url_text(&url));
+                    urls_by_name.entry(name.to_owned()).or_default().push(format_url(&url));
                 }
             }
         }
         let token = self.initial_cluster_token.as_str();
         let mut members = BTreeMap::new();
-        let mut me = None;
-        for (name, mut peer_urls) in named {
+        let mut local_id = None;
+        for (name, mut peer_urls) in urls_by_name {
             peer_urls.sort();
             let mut parts: Vec<&str> = peer_urls.iter().map(String::as_str).collect();
             parts.push(token);
-            let id = id_of(&parts);
+            let id = hash_id(&parts);
             if name == self.name {
-                me = Some(id);
+                local_id = Some(id);
             }
             let member = Member { name: name.clone(), peer_urls, ..Member::default() };
             if members.insert(id, member).is_some() {
                 return Err(Error::Config(format!("--initial-cluster: {name} has another member's URL")));
             }
         }
-        let me = me.ok_or_else(|| Error::Config(format!("--initial-cluster does not have --name {}", self.name)))?;
+        let local_id = local_id
+            .ok_or_else(|| Error::Config(format!("--initial-cluster has no entry for --name {}", self.name)))?;
         let ids: Vec<String> = members.keys().map(|id| format!("{id:x}")).collect();
         let mut parts: Vec<&str> = ids.iter().map(String::as_str).collect();
         parts.push(token);
-        Ok(Cluster { id: id_of(&parts), me, members })
+        Ok(Cluster { id: hash_id(&parts), local_id, members })
     }
 }
 

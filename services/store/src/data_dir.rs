@@ -19,12 +19,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, Result};
 
-const FORMAT: u32 = 1;
-const MEMBER: &str = "member";
+const FORMAT_VERSION: u32 = 1;
+const MEMBER_FILE: &str = "member";
 /// The marker file of a member that may not vote yet.
-pub(crate) const JOINING: &str = "joining";
+pub(crate) const JOINING_FILE: &str = "joining";
 /// The file that a restore writes.
-pub(crate) const SEED: &str = "restore.seed";
+pub(crate) const SEED_FILE: &str = "restore.seed";
 
 /// The IDs of a member and its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -52,9 +52,9 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Opens and locks a member's data directory, creating it if needed.
     pub(crate) fn open(dir: &Path) -> Result<Self> {
-        make_dir(dir).map_err(|e| Error::file(dir, e))?;
+        create_dir_durably(dir).map_err(|e| Error::file(dir, e))?;
         let path = dir.join("lock");
-        let lock = create_own(&path).map_err(|e| Error::file(&path, e))?;
+        let lock = create_private(&path).map_err(|e| Error::file(&path, e))?;
         match lock.try_lock() {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => return Err(Error::data(dir, "another process uses this directory")),
@@ -65,7 +65,7 @@ impl DataDir {
     }
 
     pub(crate) fn member_file(&self) -> PathBuf {
-        self.dir.join(MEMBER)
+        self.dir.join(MEMBER_FILE)
     }
 
     /// The recorded identity and name, or `None` before the first start.
@@ -79,7 +79,7 @@ impl DataDir {
             }
             Err(_) => return Ok(None),
         };
-        if file.format != FORMAT {
+        if file.format != FORMAT_VERSION {
             return Err(Error::data(&path, format!("unsupported format {}", file.format)));
         }
         Ok(Some((Identity { cluster_id: file.cluster_id, member_id: file.member_id }, file.name)))
@@ -87,26 +87,26 @@ impl DataDir {
 
     /// Whether a restore has prepared this directory.
     pub(crate) fn has_seed(&self) -> bool {
-        self.dir.join(SEED).exists()
+        self.dir.join(SEED_FILE).exists()
     }
 
     /// Records the identity at the first start.
     pub(crate) fn initialize(&self, Identity { cluster_id, member_id }: Identity, name: &str) -> Result<()> {
         if !self.has_seed() {
-            write_durably(&self.dir, JOINING, |_| Ok(()))?;
+            write_durably(&self.dir, JOINING_FILE, |_| Ok(()))?;
         }
-        let file = MemberFile { format: FORMAT, cluster_id, member_id, name: Some(name.to_owned()) };
-        write_durably(&self.dir, MEMBER, |out| Ok(serde_json::to_writer(out, &file)?))
+        let file = MemberFile { format: FORMAT_VERSION, cluster_id, member_id, name: Some(name.to_owned()) };
+        write_durably(&self.dir, MEMBER_FILE, |out| Ok(serde_json::to_writer(out, &file)?))
     }
 }
 
 /// Creates a directory and its parents durably, so that they survive a power loss.
-pub(crate) fn make_dir(dir: &Path) -> std::io::Result<()> {
+pub(crate) fn create_dir_durably(dir: &Path) -> std::io::Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
     let parent = dir.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    make_dir(parent)?;
+    create_dir_durably(parent)?;
     match DirBuilder::new().mode(0o700).create(dir) {
         Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
@@ -115,7 +115,7 @@ pub(crate) fn make_dir(dir: &Path) -> std::io::Result<()> {
 }
 
 /// Creates or truncates a file that only its owner can read.
-pub(crate) fn create_own(path: &Path) -> std::io::Result<File> {
+pub(crate) fn create_private(path: &Path) -> std::io::Result<File> {
     OpenOptions::new().create(true).truncate(true).read(true).write(true).mode(0o600).open(path)
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn write_durably(
 ) -> Result<()> {
     let (temporary, path) = (dir.join(format!("{name}.tmp")), dir.join(name));
     let write = || {
-        let mut out = BufWriter::new(create_own(&temporary)?);
+        let mut out = BufWriter::new(create_private(&temporary)?);
         contents(&mut out)?;
         out.into_inner()?.sync_all()?;
         std::fs::rename(&temporary, &path)?;
@@ -151,12 +151,12 @@ mod tests {
 
     #[test]
     fn the_directory_is_private() {
-        let above = tempfile::tempdir().unwrap();
-        let dir = above.path().join("data");
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("data");
         std::fs::create_dir(&dir).unwrap();
         std::fs::set_permissions(&dir, Permissions::from_mode(0o755)).unwrap();
         DataDir::open(&dir).unwrap().initialize(Identity { cluster_id: 1, member_id: 1 }, "m").unwrap();
-        make_dir(&dir.join("wal")).unwrap();
+        create_dir_durably(&dir.join("wal")).unwrap();
         let mode = |name: &str| std::fs::metadata(dir.join(name)).unwrap().permissions().mode() & 0o777;
         assert_eq!((mode(""), mode("wal"), mode("member"), mode("lock")), (0o700, 0o700, 0o600, 0o600));
     }

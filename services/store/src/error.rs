@@ -121,7 +121,7 @@ pub enum Error {
     #[error("{0}")]
     Corrupt(String),
     /// A message could not be decoded.
-    #[error("{what} cannot be read: {source}")]
+    #[error("failed to decode {what}: {source}")]
     Decode {
         /// The kind of message.
         what: String,
@@ -151,7 +151,7 @@ pub enum Error {
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 /// The errors that applying a command or a membership change can return, indexed by their wire number. Append only.
-const NUMBERED: [Error; 17] = [
+const WIRE_ERRORS: [Error; 17] = [
     Error::EmptyKey,
     Error::KeyNotFound,
     Error::Compacted,
@@ -174,13 +174,16 @@ const NUMBERED: [Error; 17] = [
 impl Error {
     /// The number of an apply error; 0 is no error.
     pub fn number(&self) -> i32 {
-        NUMBERED.iter().position(|e| e == self).map_or(-1, |i| i as i32 + 1)
+        WIRE_ERRORS.iter().position(|e| e == self).map_or(-1, |i| i as i32 + 1)
     }
 
     /// Returns the error for a non-zero number.
     pub fn from_number(number: i32) -> Self {
         let index = usize::try_from(number - 1).unwrap_or(usize::MAX);
-        NUMBERED.get(index).cloned().unwrap_or_else(|| Error::Protocol(format!("unknown error {number} from a member")))
+        WIRE_ERRORS
+            .get(index)
+            .cloned()
+            .unwrap_or_else(|| Error::Protocol(format!("unknown error {number} from a member")))
     }
 
     /// The file `path` is corrupt or belongs to something else.
@@ -194,25 +197,25 @@ impl Error {
     }
 
     /// Attaches the path of the file being read. Corruption and I/O errors remain distinct.
-    pub(crate) fn of(self, path: &Path) -> Self {
+    pub(crate) fn with_path(self, path: &Path) -> Self {
         match self {
             Error::Io(source) => Error::File { path: path.display().to_string(), source },
             other => Error::data(path, other),
         }
     }
 
-    /// A message of the kind `what` cannot be decoded.
-    pub(crate) fn decode(what: impl Into<String>) -> impl FnOnce(prost::DecodeError) -> Self {
-        let what = what.into();
-        move |source| Error::Decode { what, source }
+    /// Wraps a decoding error; `context` names the kind of message.
+    pub(crate) fn decode(context: impl Into<String>) -> impl FnOnce(prost::DecodeError) -> Self {
+        let context = context.into();
+        move |source| Error::Decode { what: context, source }
     }
 
-    /// The Raft operation `what` failed.
-    pub(crate) fn raft<E>(what: &'static str) -> impl FnOnce(E) -> Self
+    /// Wraps a Raft error; `context` names the operation.
+    pub(crate) fn raft<E>(context: &'static str) -> impl FnOnce(E) -> Self
     where
         E: std::error::Error + Send + Sync + 'static,
     {
-        move |source| Error::Raft { what, source: Arc::new(source) }
+        move |source| Error::Raft { what: context, source: Arc::new(source) }
     }
 
     fn code(&self) -> Code {
@@ -314,17 +317,17 @@ mod tests {
     #[test]
     fn io_errors_are_distinguished_from_corruption() {
         let path = Path::new("/data/snap/1.snap");
-        let failing = Error::from(io::Error::from_raw_os_error(5)).of(path);
-        assert!(matches!(&failing, Error::File { source, .. } if source.raw_os_error() == Some(5)), "{failing:?}");
-        assert!(failing.source().is_some() && failing.to_string().starts_with("/data/snap/1.snap: "), "{failing}");
-        let damaged = Error::Corrupt("a checksum differs".into()).of(path);
-        assert!(matches!(damaged, Error::Data { .. }), "{damaged:?}");
-        assert_ne!(Status::from(damaged).code(), Status::from(failing).code());
+        let io_error = Error::from(io::Error::from_raw_os_error(5)).with_path(path);
+        assert!(matches!(&io_error, Error::File { source, .. } if source.raw_os_error() == Some(5)), "{io_error:?}");
+        assert!(io_error.source().is_some() && io_error.to_string().starts_with("/data/snap/1.snap: "), "{io_error}");
+        let corrupt = Error::Corrupt("a checksum differs".into()).with_path(path);
+        assert!(matches!(corrupt, Error::Data { .. }), "{corrupt:?}");
+        assert_ne!(Status::from(corrupt).code(), Status::from(io_error).code());
     }
 
     #[test]
     fn error_numbers_round_trip() {
-        for error in NUMBERED {
+        for error in WIRE_ERRORS {
             assert_eq!(Error::from_number(error.number()), error);
         }
         assert_eq!(Error::NotLeader.number(), -1);

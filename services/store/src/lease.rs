@@ -1,7 +1,8 @@
 //! The lessor: the actor that tracks lease deadlines.
 //!
-//! Only the leader has deadlines, on its monotonic clock. They are not replicated, so a new leader and a restarted actor
-//! both give every lease its full TTL again: a lease may expire late, but never early. An expiry is a command in the log.
+//! Only the leader has deadlines, on its monotonic clock. They are not replicated, so a new leader and a restarted
+//! actor both give every lease its full TTL again: a lease may expire late, but never early. An expiry is a command in
+//! the log.
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,17 +18,17 @@ use crate::error::{Error, Result};
 use crate::mvcc::Lease;
 use crate::raft::Node;
 
-const MAILBOX: usize = 1024;
+const MAILBOX_CAPACITY: usize = 1024;
 /// The interval between checks for expired leases.
-const TICK: Duration = Duration::from_millis(200);
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before a revocation is retried.
-const RETRY: Duration = Duration::from_secs(1);
+const REVOKE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of revocations in flight. Many leases may expire at once, and writes must not queue behind them.
 const MAX_REVOCATIONS: u32 = 32;
 
 /// A lease's TTL, in seconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Time {
+pub(crate) struct LeaseTtl {
     /// The granted TTL.
     pub granted: i64,
     /// The remaining TTL.
@@ -36,7 +37,7 @@ pub(crate) struct Time {
 
 /// Requests a lease's TTL, optionally renewing it first. The response is `None` for an unknown lease.
 #[derive(Message)]
-#[rtype(result = "Result<Option<Time>>")]
+#[rtype(result = "Result<Option<LeaseTtl>>")]
 pub(crate) struct TimeToLive {
     pub lease: i64,
     pub renew: bool,
@@ -48,7 +49,7 @@ pub(crate) struct TimeToLive {
 pub(crate) struct ListLeases;
 
 struct Deadline {
-    granted: u64,
+    grant_index: u64,
     ttl: i64,
     at: Instant,
     /// The earliest time to propose revocation; `None` while one is in flight.
@@ -57,7 +58,7 @@ struct Deadline {
 
 pub(crate) struct Lessor {
     node: Node,
-    /// The term in which the deadlines are valid; `None` while another member leads.
+    /// The term in which the deadlines are valid; `None` while another member is the leader.
     term: Option<u64>,
     leases: imbl::OrdMap<i64, Lease>,
     deadlines: HashMap<i64, Deadline>,
@@ -75,13 +76,13 @@ impl Lessor {
             deadlines: HashMap::new(),
             revocations: revocations.clone(),
         };
-        actor::spawn("lessor", create, Limits { mailbox: MAILBOX, ..Limits::default() })
+        actor::spawn("lessor", create, Limits { mailbox: MAILBOX_CAPACITY, ..Limits::default() })
     }
 
     /// Catches up with changes of the state and of leadership.
     fn sync(&mut self) {
         let status = self.node.cluster_status();
-        let term = status.leads.then_some(status.term);
+        let term = status.is_leader.then_some(status.term);
         if term != self.term {
             self.term = term;
             self.deadlines.clear();
@@ -95,11 +96,12 @@ impl Lessor {
         if term.is_none() {
             return;
         }
-        self.deadlines.retain(|id, deadline| leases.get(id).is_some_and(|lease| lease.granted == deadline.granted));
+        self.deadlines
+            .retain(|id, deadline| leases.get(id).is_some_and(|lease| lease.grant_index == deadline.grant_index));
         for (id, lease) in leases {
             self.deadlines.entry(*id).or_insert_with(|| {
                 let at = Instant::now() + seconds(lease.ttl);
-                Deadline { granted: lease.granted, ttl: lease.ttl, at, revoke_at: Some(at) }
+                Deadline { grant_index: lease.grant_index, ttl: lease.ttl, at, revoke_at: Some(at) }
             });
         }
     }
@@ -126,7 +128,7 @@ impl Lessor {
         let expired = self.deadlines.iter_mut().filter(|(_, deadline)| deadline.revoke_at.is_some_and(|at| at <= now));
         let (id, deadline) = expired.min_by_key(|(_, deadline)| deadline.at)?;
         deadline.revoke_at = None;
-        Some(LeaseRevoke { id: *id, expired: true, granted: deadline.granted })
+        Some(LeaseRevoke { id: *id, expired: true, granted: deadline.grant_index })
     }
 
     fn finish_revocation(&mut self, revoke: &LeaseRevoke, result: Result<()>) {
@@ -134,8 +136,8 @@ impl Lessor {
             Ok(()) | Err(Error::LeaseNotFound) => {}
             Err(error) => {
                 tracing::warn!(lease = revoke.id, %error, "failed to revoke an expired lease; retrying");
-                if let Some(deadline) = self.deadlines.get_mut(&revoke.id).filter(|d| d.granted == revoke.granted) {
-                    deadline.revoke_at = Some(Instant::now() + RETRY);
+                if let Some(deadline) = self.deadlines.get_mut(&revoke.id).filter(|d| d.grant_index == revoke.granted) {
+                    deadline.revoke_at = Some(Instant::now() + REVOKE_RETRY_DELAY);
                 }
             }
         }
@@ -147,9 +149,9 @@ impl Actor for Lessor {
 
     fn started(&mut self, context: &mut Context<Self>) {
         // Wait for the previous instance's revocations, or this one could renew a lease that is about to be revoked.
-        let settled = self.revocations.clone().acquire_many_owned(MAX_REVOCATIONS);
-        context.wait(settled.into_actor(self).map(|_, _, _| ()));
-        context.run_interval(TICK, |lessor, context| {
+        let drained = self.revocations.clone().acquire_many_owned(MAX_REVOCATIONS);
+        context.wait(drained.into_actor(self).map(|_, _, _| ()));
+        context.run_interval(EXPIRY_CHECK_INTERVAL, |lessor, context| {
             lessor.sync();
             lessor.revoke_expired(context);
         });
@@ -157,7 +159,7 @@ impl Actor for Lessor {
 }
 
 impl Handler<TimeToLive> for Lessor {
-    type Result = Result<Option<Time>>;
+    type Result = Result<Option<LeaseTtl>>;
 
     fn handle(&mut self, TimeToLive { lease, renew }: TimeToLive, _: &mut Context<Self>) -> Self::Result {
         self.sync();
@@ -175,7 +177,7 @@ impl Handler<TimeToLive> for Lessor {
             deadline.revoke_at = Some(deadline.at);
         }
         let remaining = deadline.at.saturating_duration_since(now).as_secs() as i64;
-        Ok(Some(Time { granted: deadline.ttl, remaining }))
+        Ok(Some(LeaseTtl { granted: deadline.ttl, remaining }))
     }
 }
 
@@ -206,7 +208,7 @@ mod tests {
     async fn after_a_panic_leases_still_expire_and_never_early() {
         let dir = tempfile::tempdir().unwrap();
         let node = single_member(dir.path()).await;
-        let granted = Instant::now();
+        let granted_at = Instant::now();
         for (id, ttl) in [(1, 2), (2, 600)] {
             node.propose(Op::LeaseGrant(LeaseGrantRequest { id, ttl })).await.unwrap();
         }
@@ -215,9 +217,9 @@ mod tests {
         node.lessor().unwrap().inject_panic().await;
 
         poll::holds("the short lease expires", || !node.view().state.leases.contains_key(&1)).await.unwrap();
-        assert!(granted.elapsed() >= Duration::from_secs(2), "expired after {:?}", granted.elapsed());
+        assert!(granted_at.elapsed() >= Duration::from_secs(2), "expired after {:?}", granted_at.elapsed());
         assert_eq!(node.leases().await.unwrap(), [2]);
-        assert_eq!(node.lease_time(2, true).await.unwrap(), Some(Time { granted: 600, remaining: 600 }));
+        assert_eq!(node.lease_ttl(2, true).await.unwrap(), Some(LeaseTtl { granted: 600, remaining: 600 }));
         node.stop().await;
     }
 }

@@ -12,7 +12,7 @@ pub(crate) async fn run(node: Node, quota: usize) {
         let state = &view.state;
         let flag = |set: bool| f64::from(u8::from(set));
         metrics::gauge!("etcd_server_has_leader").set(flag(cluster_status.leader.is_some()));
-        metrics::gauge!("etcd_server_is_leader").set(flag(cluster_status.leads));
+        metrics::gauge!("etcd_server_is_leader").set(flag(cluster_status.is_leader));
         metrics::gauge!("etcd_server_proposals_applied_total").set(view.applied as f64);
         metrics::gauge!("etcd_server_proposals_committed_total").set(node.committed() as f64);
         metrics::gauge!("etcd_server_quota_backend_bytes").set(quota as f64);

@@ -1,14 +1,15 @@
 //! The actor that publishes the leader's applied revisions on the bus.
 //!
 //! The state machine never waits for it. Revisions that it misses, because it lags or restarts, are not resent: each
-//! message names the previous revision and heads name the latest, so subscribers detect the gap and read it from the store.
+//! message names the previous revision and heads name the latest, so subscribers detect the gap and read it from the
+//! store.
 use std::sync::Arc;
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context, StreamHandler, WrapFuture as _};
 use tokio_stream::wrappers::BroadcastStream;
 use tokio_stream::wrappers::errors::BroadcastStreamRecvError;
-use trireme_bus::{Bus, BusMessage, HEAD_EVERY, Head};
+use trireme_bus::{Bus, BusMessage, HEAD_INTERVAL, Head};
 use trireme_service::actor::{self, Address, Limits};
 use trireme_telemetry::TraceParent;
 
@@ -18,19 +19,23 @@ pub(crate) struct Publisher {
     node: Node,
     bus: Bus,
     /// The maximum age of the last quorum confirmation of leadership.
-    election: Duration,
+    election_timeout: Duration,
 }
 
 impl Publisher {
     /// Publishes until the address is dropped.
-    pub(crate) fn start(node: Node, bus: Bus, election: Duration) -> Address<Self> {
-        actor::spawn("publisher", move || Self { node: node.clone(), bus: bus.clone(), election }, Limits::default())
+    pub(crate) fn start(node: Node, bus: Bus, election_timeout: Duration) -> Address<Self> {
+        actor::spawn(
+            "publisher",
+            move || Self { node: node.clone(), bus: bus.clone(), election_timeout },
+            Limits::default(),
+        )
     }
 
-    /// Publishes the latest revision, if this member leads and a quorum confirmed that recently.
+    /// Publishes the latest revision, if this member is the leader and a quorum confirmed that recently.
     fn publish_head(&mut self, context: &mut Context<Self>) {
         let status = self.node.cluster_status();
-        if !status.leads || status.since_quorum.is_none_or(|since| since > self.election) {
+        if !status.is_leader || status.since_quorum.is_none_or(|since| since > self.election_timeout) {
             return;
         }
         let view = self.node.view();
@@ -46,7 +51,7 @@ impl Publisher {
 
     fn publish_revision(&mut self, applied: &Applied, context: &mut Context<Self>) {
         let status = self.node.cluster_status();
-        if !status.leads {
+        if !status.is_leader {
             return;
         }
         let message = BusMessage {
@@ -68,8 +73,8 @@ impl Actor for Publisher {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        context.add_stream(BroadcastStream::new(self.node.outlet().recent.subscribe()));
-        context.run_interval(HEAD_EVERY, Self::publish_head);
+        context.add_stream(BroadcastStream::new(self.node.feed().recent.subscribe()));
+        context.run_interval(HEAD_INTERVAL, Self::publish_head);
     }
 }
 

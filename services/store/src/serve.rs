@@ -7,8 +7,8 @@ use tonic::transport::Server;
 use trireme_bus::Bus;
 use trireme_service::health::Scope;
 use trireme_service::tasks::OnPanic;
-use trireme_service::tls::{self, Authorities, ClientAuth, Identity};
-use trireme_service::{CancellationToken, Context, pages};
+use trireme_service::tls::{self, CaBundle, ClientAuth, Identity};
+use trireme_service::{CancellationToken, Context, endpoints};
 use trireme_telemetry::Hop;
 use url::Url;
 
@@ -29,7 +29,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         );
     }
     let data_dir = config.data_dir();
-    let held = DataDir::open(&data_dir)?;
+    let locked_dir = DataDir::open(&data_dir)?;
     let client_tls = server_tls(&config.cert_file, &config.key_file, &config.trusted_ca_file, config.client_cert_auth)?;
     let peer_ca = &config.peer_trusted_ca_file;
     let peer_tls = server_tls(&config.peer_cert_file, &config.peer_key_file, peer_ca, config.peer_client_cert_auth)?;
@@ -38,22 +38,22 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
 
     let tls = peer_client_tls(&config)?;
     let identity = tokio::select! {
-        identity = bootstrap::identify(&config, &cluster, &held, tls.clone()) => identity?,
+        identity = bootstrap::identify(&config, &cluster, &locked_dir, tls.clone()) => identity?,
         () = context.shutdown.cancelled() => return Ok(()),
     };
     let mut members = cluster.members;
-    let mut me = members.remove(&cluster.me).unwrap_or_default();
-    members.insert(identity.member_id, me.clone());
-    me.client_urls = config.client_urls();
+    let mut local_member = members.remove(&cluster.local_id).unwrap_or_default();
+    members.insert(identity.member_id, local_member.clone());
+    local_member.client_urls = config.client_urls();
     let settings = Settings {
         data_dir,
         id: identity.member_id,
         cluster_id: identity.cluster_id,
-        me,
+        local_member,
         members,
-        bootstraps: !config.joins_existing(),
-        heartbeat: std::time::Duration::from_millis(config.heartbeat_interval),
-        election: std::time::Duration::from_millis(config.election_timeout),
+        is_initial_member: !config.joins_existing(),
+        heartbeat_interval: std::time::Duration::from_millis(config.heartbeat_interval),
+        election_timeout: std::time::Duration::from_millis(config.election_timeout),
         snapshot_entries: config.snapshot_entries(),
         tls,
     };
@@ -64,7 +64,7 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
         serve(&context, "peer-port", listener, peer_tls.clone(), peer_routes.clone());
     }
     node.initialize().await?;
-    add_health(&context, &node);
+    add_health_checks(&context, &node);
     let api_settings = api::Settings {
         quota: config.quota(),
         progress_interval: config.watch_progress_notify_interval,
@@ -78,30 +78,30 @@ pub async fn run(config: Config, context: Context) -> Result<()> {
     context.tasks.spawn_until_shutdown("metrics", OnPanic::Log, metrics);
     let mut publisher = None;
     if let Some(options) = config.bus.options(format!("store {}", config.name)) {
-        let bus = Bus::nats(&options).await.map_err(bad)?;
-        let election = std::time::Duration::from_millis(config.election_timeout);
-        publisher = Some(Publisher::start(node.clone(), bus, election));
+        let bus = Bus::nats(&options).await.map_err(config_error)?;
+        let election_timeout = std::time::Duration::from_millis(config.election_timeout);
+        publisher = Some(Publisher::start(node.clone(), bus, election_timeout));
     }
     for url in &config.listen_metrics_urls {
-        context.serve_pages(&address(url)?, metrics_tls(&config, url)?).await.map_err(bad)?;
+        context.serve_endpoints(&address(url)?, metrics_tls(&config, url)?).await.map_err(config_error)?;
     }
     if config.listen_metrics_urls.is_empty() {
-        context.serve_pages("", None).await.map_err(bad)?;
+        context.serve_endpoints("", None).await.map_err(config_error)?;
     }
 
     let outcome = tokio::select! {
         () = context.shutdown.cancelled() => Ok(()),
         // The process is useless without the log. After a restart the disk may work again.
         reason = node.wait_stopped() => Err(Error::Ended(format!("raft has stopped: {reason}"))),
-        () = node.removed() => Err(Error::Removed),
+        () = node.wait_removed() => Err(Error::Removed),
     };
     drop(publisher);
     node.stop().await;
-    drop(held);
+    drop(locked_dir);
     outcome
 }
 
-fn add_health(context: &Context, node: &Node) {
+fn add_health_checks(context: &Context, node: &Node) {
     let live = node.clone();
     context.health.add("raft", Scope::Live, move || {
         let running = live.is_running();
@@ -135,10 +135,10 @@ fn serve(
         .add_routes(routes);
     context.tasks.spawn(name, OnPanic::Shutdown, async move {
         let incoming = tls::incoming(listener, tls);
-        let served = server.serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
+        let serving = server.serve_with_incoming_shutdown(incoming, shutdown.clone().cancelled_owned());
         // Streams never end on their own, so shutdown does not wait for them.
         tokio::select! {
-            result = served => if let Err(error) = result {
+            result = serving => if let Err(error) = result {
                 tracing::error!(%error, "{name} failed");
                 shutdown.cancel();
             },
@@ -157,7 +157,7 @@ async fn listen(urls: &[Url], tls: bool) -> Result<Vec<TcpListener>> {
     let mut listeners = Vec::new();
     for url in urls {
         match url.scheme() {
-            "https" if !tls => return Err(Error::Config(format!("{url}: there is no certificate for https"))),
+            "https" if !tls => return Err(Error::Config(format!("{url}: https requires a certificate"))),
             "http" if tls => {
                 return Err(Error::Config(format!("{url}: the scheme must be https when a certificate is configured")));
             }
@@ -166,49 +166,54 @@ async fn listen(urls: &[Url], tls: bool) -> Result<Vec<TcpListener>> {
         }
         let address = address(url)?;
         let listener = TcpListener::bind(&address).await;
-        listeners.push(listener.map_err(|e| Error::Config(format!("cannot listen at {address}: {e}")))?);
+        listeners.push(listener.map_err(|e| Error::Config(format!("cannot listen on {address}: {e}")))?);
     }
     Ok(listeners)
 }
 
-type File = Option<std::path::PathBuf>;
+type OptionalPath = Option<std::path::PathBuf>;
 
-fn bad(error: impl ToString) -> Error {
+fn config_error(error: impl ToString) -> Error {
     Error::Config(error.to_string())
 }
 
-fn server_tls(cert: &File, key: &File, ca: &File, required: bool) -> Result<Option<Arc<rustls::ServerConfig>>> {
+fn server_tls(
+    cert: &OptionalPath,
+    key: &OptionalPath,
+    ca: &OptionalPath,
+    required: bool,
+) -> Result<Option<Arc<rustls::ServerConfig>>> {
     let (cert, key) = match (cert, key) {
         (Some(cert), Some(key)) => (cert, key),
         (None, None) if !required => return Ok(None),
         _ => return Err(Error::Config("certificate and key must be specified together".into())),
     };
-    let identity = Identity::from_files(cert, key).map_err(bad)?;
+    let identity = Identity::from_files(cert, key).map_err(config_error)?;
     let clients = match ca {
-        Some(ca) => ClientAuth::Required(Authorities::from_file(ca).map_err(bad)?),
+        Some(ca) => ClientAuth::Required(CaBundle::from_file(ca).map_err(config_error)?),
         None if required => {
             return Err(Error::Config("client certificates are required, but there is no CA file".into()));
         }
         None => ClientAuth::None,
     };
-    tls::server_config(&identity, &clients, tls::ALPN_H2).map(Some).map_err(bad)
+    tls::server_config(&identity, &clients, tls::ALPN_H2).map(Some).map_err(config_error)
 }
 
 /// A client certificate is optional in the handshake, because a kubelet's probe has none.
-fn metrics_tls(config: &Config, url: &Url) -> Result<Option<pages::Tls>> {
+fn metrics_tls(config: &Config, url: &Url) -> Result<Option<endpoints::Tls>> {
     if url.scheme() != "https" {
         return Ok(None);
     }
     let (Some(cert), Some(key)) = (&config.cert_file, &config.key_file) else {
         return Err(Error::Config(format!("{url}: https needs --cert-file and --key-file")));
     };
-    let identity = Identity::from_files(cert, key).map_err(bad)?;
+    let identity = Identity::from_files(cert, key).map_err(config_error)?;
     let clients = match config.metrics_trusted_ca_file.as_ref().or(config.trusted_ca_file.as_ref()) {
-        Some(ca) => ClientAuth::Optional(Authorities::from_file(ca).map_err(bad)?),
+        Some(ca) => ClientAuth::Optional(CaBundle::from_file(ca).map_err(config_error)?),
         None => ClientAuth::None,
     };
-    let config = tls::server_config(&identity, &clients, &["http/1.1"]).map_err(bad)?;
-    Ok(Some(pages::Tls { config, guard: None }))
+    let config = tls::server_config(&identity, &clients, &["http/1.1"]).map_err(config_error)?;
+    Ok(Some(endpoints::Tls { config, guard: None }))
 }
 
 fn peer_client_tls(config: &Config) -> Result<Option<Arc<rustls::ClientConfig>>> {
@@ -217,7 +222,7 @@ fn peer_client_tls(config: &Config) -> Result<Option<Arc<rustls::ClientConfig>>>
     else {
         return Ok(None);
     };
-    let identity = Identity::from_files(cert, key).map_err(bad)?;
-    let authorities = Authorities::from_file(ca).map_err(bad)?;
-    tls::client_config(&authorities, Some(&identity), tls::ALPN_H2).map(Some).map_err(bad)
+    let identity = Identity::from_files(cert, key).map_err(config_error)?;
+    let roots = CaBundle::from_file(ca).map_err(config_error)?;
+    tls::client_config(&roots, Some(&identity), tls::ALPN_H2).map(Some).map_err(config_error)
 }

@@ -1,7 +1,7 @@
 //! The store's spans: `kv.Txn` → `raft.propose` → `raft.replicate` → `mvcc.apply` → `bus.publish`.
 //!
-//! Only writes in a sampled trace have spans. The context travels in the log with the command, so every member finds the
-//! parent.
+//! Only writes in a sampled trace have spans. The context travels in the log with the command, so every member finds
+//! the parent.
 use std::sync::Arc;
 
 use tracing::Span;
@@ -13,8 +13,8 @@ pub(crate) fn propose() -> (Span, Arc<str>) {
         return (Span::none(), Arc::default());
     }
     let span = trireme_telemetry::start("raft.propose", Parent::Current, &[]);
-    let name = name_of(&span);
-    (span, name)
+    let traceparent = traceparent_of(&span);
+    (span, traceparent)
 }
 
 /// The span for replicating entries to a member. The first traced proposal is its parent, and the others are links.
@@ -33,6 +33,6 @@ pub(crate) fn apply(parent: &str) -> Span {
 }
 
 /// A span's traceparent; empty if it is not sampled.
-pub(crate) fn name_of(span: &Span) -> Arc<str> {
+pub(crate) fn traceparent_of(span: &Span) -> Arc<str> {
     span.trace_parent().map_or_else(Arc::default, |p| p.to_string().into())
 }

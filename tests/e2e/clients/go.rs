@@ -12,14 +12,14 @@ use tempfile::TempDir;
 use trireme_testkit::{Cluster, Options, kubectl};
 
 use super::{directory, greetings};
-use crate::support::Ending;
+use crate::support::KillOnDrop;
 
 /// Uses client-go as Kubernetes components do: only protobuf in both directions, an informer and leader election.
 #[test]
-fn client_go_works_in_protobuf_alone() -> anyhow::Result<()> {
-    let (_directory, program) = build()?;
+fn client_go_works_with_protobuf_only() -> anyhow::Result<()> {
+    let (_directory, binary) = build()?;
     let cluster = Cluster::up(Options::new("--only store,apiserver"))?;
-    let mut component = Command::new(program);
+    let mut component = Command::new(binary);
     component.arg("component").arg(cluster.kubeconfig());
     let output = kubectl::run(component, "")?.ok()?;
     ensure!(output.ends_with("ok\n"), "{output}");
@@ -28,16 +28,16 @@ fn client_go_works_in_protobuf_alone() -> anyhow::Result<()> {
 
 /// A manager with its cache, its finalizer and its lease.
 #[test]
-fn a_controller_made_with_controller_runtime_does_its_work() -> anyhow::Result<()> {
-    let (_directory, program) = build()?;
+fn a_controller_runtime_controller_reconciles() -> anyhow::Result<()> {
+    let (_directory, binary) = build()?;
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
-    cluster.apply(greetings::DEFINITION)?;
+    cluster.apply(greetings::CRD)?;
     cluster.kubectl("wait --for=condition=Established crd/greetings.clients.trireme.test --timeout=30s")?.ok()?;
-    greetings::are_served(&cluster, || {
+    greetings::check_controller(&cluster, || {
         let log = std::fs::File::options().create(true).append(true).open(cluster.state().join("logs/operator.log"))?;
-        let mut operator = Command::new(&program);
+        let mut operator = Command::new(&binary);
         operator.arg("operator").arg(cluster.kubeconfig()).stdout(Stdio::null()).stderr(log);
-        Ok(Ending(operator.spawn()?))
+        Ok(KillOnDrop(operator.spawn()?))
     })
     .map_err(|error| error.context(cluster.log("operator")))
 }
@@ -45,10 +45,10 @@ fn a_controller_made_with_controller_runtime_does_its_work() -> anyhow::Result<(
 /// Builds the binary into a temporary directory.
 fn build() -> anyhow::Result<(TempDir, PathBuf)> {
     let build_dir = tempfile::tempdir()?;
-    let program = build_dir.path().join("clients");
+    let binary = build_dir.path().join("clients");
     let mut go = Command::new("go");
-    go.args(["build", "-trimpath", "-o"]).arg(&program).arg(".").current_dir(directory().join("go"));
+    go.args(["build", "-trimpath", "-o"]).arg(&binary).arg(".").current_dir(directory().join("go"));
     go.env("CGO_ENABLED", "0");
     kubectl::run(go, "")?.ok()?;
-    Ok((build_dir, program))
+    Ok((build_dir, binary))
 }

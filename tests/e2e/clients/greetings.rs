@@ -9,13 +9,13 @@ use anyhow::{Context as _, ensure};
 use serde_json::Value;
 use trireme_testkit::{Cluster, poll};
 
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 /// The CRD, for controllers that do not install it.
-pub(super) const DEFINITION: &str = include_str!("../../clients/chart/crds/greetings.yaml");
+pub(super) const CRD: &str = include_str!("../../clients/chart/crds/greetings.yaml");
 
 /// Creates, updates and deletes a Greeting. `start` runs the controller until its return value is dropped.
-pub(super) fn are_served<Controller>(
+pub(super) fn check_controller<Controller>(
     cluster: &Cluster,
     start: impl Fn() -> anyhow::Result<Controller>,
 ) -> anyhow::Result<()> {
@@ -23,22 +23,26 @@ pub(super) fn are_served<Controller>(
     apply(cluster, "good morning")?;
     wait_reconciled(cluster, "good morning")?;
     apply(cluster, "good evening")?;
-    let card = wait_reconciled(cluster, "good evening")?;
+    let config_map = wait_reconciled(cluster, "good evening")?;
 
     cluster.kubectl("delete configmap hello")?.ok()?;
-    let again = wait_reconciled(cluster, "good evening")?;
-    ensure!(card["metadata"]["uid"] != again["metadata"]["uid"], "the card was not deleted");
+    let recreated = wait_reconciled(cluster, "good evening")?;
+    ensure!(config_map["metadata"]["uid"] != recreated["metadata"]["uid"], "the ConfigMap was not recreated");
 
     drop(controller);
     cluster.kubectl("delete greeting hello --wait=false")?.ok()?;
-    let held = cluster.kubectl("get greeting hello -o json")?.json()?;
-    ensure!(held["metadata"]["deletionTimestamp"].is_string(), "{held}");
-    ensure!(on_board(cluster)? == "good evening", "nobody was there to wipe the board");
+    let terminating = cluster.kubectl("get greeting hello -o json")?.json()?;
+    ensure!(terminating["metadata"]["deletionTimestamp"].is_string(), "{terminating}");
+    ensure!(board_entry(cluster)? == "good evening", "the board entry was removed while no controller was running");
 
     let _controller = start()?;
     cluster.kubectl("wait --for=delete greeting/hello --timeout=60s")?.ok()?;
-    ensure!(on_board(cluster)?.is_null(), "it went before the board was wiped");
-    cluster.kubectl("wait --for=delete configmap/hello --timeout=60s")?.ok().context("what it owned").map(drop)
+    ensure!(board_entry(cluster)?.is_null(), "the Greeting was deleted before its board entry");
+    cluster
+        .kubectl("wait --for=delete configmap/hello --timeout=60s")?
+        .ok()
+        .context("the owned ConfigMap was not deleted")
+        .map(drop)
 }
 
 fn apply(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
@@ -50,20 +54,20 @@ fn apply(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
 
 /// Waits until the controller has fully reconciled this text. Returns the Greeting's ConfigMap.
 fn wait_reconciled(cluster: &Cluster, text: &str) -> anyhow::Result<Value> {
-    poll::until(text, LONG, || {
-        let card = cluster.kubectl("get configmap hello -o json")?.json()?;
-        ensure!(card["data"]["text"] == text, "the card is {card}");
-        let board = on_board(cluster)?;
-        ensure!(board == text, "the board says {board}");
+    poll::until(text, LONG_TIMEOUT, || {
+        let config_map = cluster.kubectl("get configmap hello -o json")?.json()?;
+        ensure!(config_map["data"]["text"] == text, "the ConfigMap is {config_map}");
+        let board = board_entry(cluster)?;
+        ensure!(board == text, "the board entry is {board}");
         let greeting = cluster.kubectl("get greeting hello -o json")?.json()?;
-        let seen = &greeting["status"]["observedGeneration"];
-        ensure!(seen.is_u64() && *seen == greeting["metadata"]["generation"], "{greeting}");
-        Ok(card)
+        let observed = &greeting["status"]["observedGeneration"];
+        ensure!(observed.is_u64() && *observed == greeting["metadata"]["generation"], "{greeting}");
+        Ok(config_map)
     })
 }
 
 /// The Greeting's entry on the board, or null.
-fn on_board(cluster: &Cluster) -> anyhow::Result<Value> {
+fn board_entry(cluster: &Cluster) -> anyhow::Result<Value> {
     let board = cluster.kubectl("get configmap board -o json")?.json()?;
     Ok(board["data"]["hello"].clone())
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_testkit::{Cluster, Options, Output, installed, kubectl, poll};
 
 use super::directory;
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 #[test]
 fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result<()> {
@@ -16,33 +16,33 @@ fn a_chart_is_installed_upgraded_rolled_back_and_uninstalled() -> anyhow::Result
     cluster.kubectl("create namespace shop")?.ok()?;
     cluster.kubectl("wait --namespace shop --for=create serviceaccount/default --timeout=60s")?.ok()?;
 
-    let came = helm(&cluster, "install web ./chart --wait --timeout 60s")?;
-    ensure!(came.stderr.contains("one may come"), "the hook's log is not in {came:?}");
-    came.ok()?;
-    serves(&cluster, "one")?;
+    let install = helm(&cluster, "install web ./chart --wait --timeout 60s")?;
+    ensure!(install.stderr.contains("one may come"), "the hook's log is not in {install:?}");
+    install.ok()?;
+    wait_for_text(&cluster, "one")?;
 
     helm(&cluster, "upgrade web ./chart --set text=two --wait --timeout 60s")?.ok()?;
-    serves(&cluster, "two")?;
+    wait_for_text(&cluster, "two")?;
 
     let rejected = helm(&cluster, "upgrade web ./chart --set text=three,welcome=false --wait --timeout 60s")?;
     ensure!(rejected.code == 1, "{rejected:?}");
     for expected in ["UPGRADE FAILED: pre-upgrade hooks failed", "No such file or directory"] {
         ensure!(rejected.stderr.contains(expected), "no {expected:?} in {rejected:?}");
     }
-    serves(&cluster, "two")?;
+    wait_for_text(&cluster, "two")?;
 
     helm(&cluster, "rollback web 1 --wait --timeout 60s")?.ok()?;
-    serves(&cluster, "one")?;
+    wait_for_text(&cluster, "one")?;
     let history = helm(&cluster, "history web --output json")?.json()?;
     let states: Vec<&Value> = history.as_array().context("no list")?.iter().map(|release| &release["status"]).collect();
     assert_eq!(states, ["superseded", "superseded", "failed", "deployed"], "{history}");
 
-    let went = helm(&cluster, "uninstall web --wait --timeout 60s")?;
-    ensure!(went.stderr.contains("farewell"), "the hook's log is not in {went:?}");
-    went.ok()?;
-    let left =
+    let uninstall = helm(&cluster, "uninstall web --wait --timeout 60s")?;
+    ensure!(uninstall.stderr.contains("farewell"), "the hook's log is not in {uninstall:?}");
+    uninstall.ok()?;
+    let remaining =
         cluster.kubectl("get --namespace shop deployments,services,configmaps,secrets,greetings --output name")?;
-    assert_eq!(left.ok()?, "configmap/kube-root-ca.crt\n");
+    assert_eq!(remaining.ok()?, "configmap/kube-root-ca.crt\n");
     // Helm never deletes a CRD, since that would delete other users' objects.
     cluster.kubectl("get customresourcedefinition greetings.clients.trireme.test")?.ok().map(drop)
 }
@@ -56,13 +56,13 @@ fn helm(cluster: &Cluster, arguments: &str) -> anyhow::Result<Output> {
 }
 
 /// Waits until Pods and the custom object have this text.
-fn serves(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
+fn wait_for_text(cluster: &Cluster, text: &str) -> anyhow::Result<()> {
     let greeting = cluster.kubectl("get greeting web --namespace shop --output jsonpath={.spec.text}")?.ok()?;
     ensure!(greeting == text, "the greeting is {greeting:?}");
     // A Pod with the old text may still be terminating.
-    poll::until(text, LONG, || {
+    poll::until(text, LONG_TIMEOUT, || {
         let served = cluster.kubectl("exec deployment/web --namespace shop -- /echo cat /served/text")?.ok()?;
-        ensure!(served == text, "served is {served:?}");
+        ensure!(served == text, "the Pod serves {served:?}");
         Ok(())
     })
 }

@@ -24,7 +24,7 @@ use tokio::runtime::Runtime;
 use trireme_testkit::{Cluster, Options};
 
 use super::greetings;
-use crate::support::{LONG, client};
+use crate::support::{LONG_TIMEOUT, client};
 
 /// Entries on the board have no owner, so garbage collection cannot remove them.
 const FINALIZER: &str = "clients.trireme.test/board";
@@ -43,36 +43,36 @@ struct GreetingStatus {
 }
 
 #[test]
-fn a_controller_made_with_kube_rs_does_its_work() -> anyhow::Result<()> {
+fn a_kube_rs_controller_reconciles() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--only store,nats,apiserver,controllers --nodes 0"))?;
-    greetings::are_served(&cluster, || start(&cluster))
+    greetings::check_controller(&cluster, || start(&cluster))
 }
 
 /// Installs the CRD and runs its controller until the runtime is dropped.
 fn start(cluster: &Cluster) -> anyhow::Result<Runtime> {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let client = runtime.block_on(client(cluster))?;
-    runtime.block_on(define(client.clone()))?;
-    runtime.spawn(control(client));
+    runtime.block_on(install_crd(client.clone()))?;
+    runtime.spawn(run_controller(client));
     Ok(runtime)
 }
 
-async fn define(client: Client) -> anyhow::Result<()> {
-    let definitions: Api<CustomResourceDefinition> = Api::all(client);
+async fn install_crd(client: Client) -> anyhow::Result<()> {
+    let crds: Api<CustomResourceDefinition> = Api::all(client);
     let name = Greeting::crd_name();
-    definitions.patch(name, &PatchParams::apply("greeter"), &Patch::Apply(Greeting::crd())).await?;
-    let established = await_condition(definitions, name, conditions::is_crd_established());
-    tokio::time::timeout(LONG, established).await??;
+    crds.patch(name, &PatchParams::apply("greeter"), &Patch::Apply(Greeting::crd())).await?;
+    let established = await_condition(crds, name, conditions::is_crd_established());
+    tokio::time::timeout(LONG_TIMEOUT, established).await??;
     Ok(())
 }
 
-async fn control(client: Client) {
+async fn run_controller(client: Client) {
     // One kind uses list and watch, the other a streaming list.
     Controller::new(Api::<Greeting>::all(client.clone()), watcher::Config::default())
         .owns(Api::<ConfigMap>::all(client.clone()), watcher::Config::default().streaming_lists())
         .run(reconcile, |_, _, _| Action::requeue(Duration::from_secs(1)), Arc::new(client))
-        .for_each(|done| {
-            if let Err(error) = done {
+        .for_each(|result| {
+            if let Err(error) = result {
                 eprintln!("{error}");
             }
             ready(())
@@ -83,17 +83,21 @@ async fn control(client: Client) {
 async fn reconcile(greeting: Arc<Greeting>, client: Arc<Client>) -> Result<Action, finalizer::Error<kube::Error>> {
     let namespace = greeting.namespace().unwrap_or_default();
     let greetings: Api<Greeting> = Api::namespaced(Client::clone(&client), &namespace);
-    let maps: Api<ConfigMap> = Api::namespaced(Client::clone(&client), &namespace);
+    let config_maps: Api<ConfigMap> = Api::namespaced(Client::clone(&client), &namespace);
     finalizer(&greetings, FINALIZER, greeting, |event| async {
         match event {
-            Event::Apply(greeting) => publish(&greeting, &greetings, &maps).await,
-            Event::Cleanup(greeting) => board(&greeting, &maps, BTreeMap::new()).await,
+            Event::Apply(greeting) => publish(&greeting, &greetings, &config_maps).await,
+            Event::Cleanup(greeting) => apply_board_entry(&greeting, &config_maps, BTreeMap::new()).await,
         }
     })
     .await
 }
 
-async fn publish(greeting: &Greeting, greetings: &Api<Greeting>, maps: &Api<ConfigMap>) -> Result<Action, kube::Error> {
+async fn publish(
+    greeting: &Greeting,
+    greetings: &Api<Greeting>,
+    config_maps: &Api<ConfigMap>,
+) -> Result<Action, kube::Error> {
     let (name, text) = (greeting.name_any(), greeting.spec.text.clone());
     let metadata = ObjectMeta {
         name: Some(name.clone()),
@@ -101,23 +105,23 @@ async fn publish(greeting: &Greeting, greetings: &Api<Greeting>, maps: &Api<Conf
         ..ObjectMeta::default()
     };
     let data = Some(BTreeMap::from([("text".to_owned(), text.clone())]));
-    let card = ConfigMap { metadata, data, ..ConfigMap::default() };
-    maps.patch(&name, &PatchParams::apply("greeter").force(), &Patch::Apply(card)).await?;
-    board(greeting, maps, BTreeMap::from([(name.clone(), text)])).await?;
+    let config_map = ConfigMap { metadata, data, ..ConfigMap::default() };
+    config_maps.patch(&name, &PatchParams::apply("greeter").force(), &Patch::Apply(config_map)).await?;
+    apply_board_entry(greeting, config_maps, BTreeMap::from([(name.clone(), text)])).await?;
     let status = json!({"status": {"observedGeneration": greeting.metadata.generation}});
     greetings.patch_status(&name, &PatchParams::default(), &Patch::Merge(status)).await?;
     Ok(Action::await_change())
 }
 
 /// Applies a Greeting's board entry under its own field manager, so that fields it omits are removed.
-async fn board(
+async fn apply_board_entry(
     greeting: &Greeting,
-    maps: &Api<ConfigMap>,
+    config_maps: &Api<ConfigMap>,
     entries: BTreeMap<String, String>,
 ) -> Result<Action, kube::Error> {
     let metadata = ObjectMeta { name: Some("board".to_owned()), ..ObjectMeta::default() };
     let board = ConfigMap { metadata, data: Some(entries), ..ConfigMap::default() };
     let manager = format!("greeting-{}", greeting.name_any());
-    maps.patch("board", &PatchParams::apply(&manager).force(), &Patch::Apply(board)).await?;
+    config_maps.patch("board", &PatchParams::apply(&manager).force(), &Patch::Apply(board)).await?;
     Ok(Action::await_change())
 }

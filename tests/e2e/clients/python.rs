@@ -7,7 +7,7 @@ use trireme_testkit::{Cluster, Options, installed, kubectl};
 use super::directory;
 
 #[test]
-fn the_python_client_works_typed_in_containers_and_with_unknown_kinds() -> anyhow::Result<()> {
+fn the_python_client_supports_typed_exec_and_dynamic_apis() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::default())?;
     let temporary = tempfile::tempdir()?;
     let mut python = Command::new(installed("venv/bin/python"));

@@ -9,27 +9,27 @@ use std::{
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options, poll};
 
-use super::{last_words, upstream};
-use crate::support::{Ending, LONG, items};
+use super::{log_tail, upstream_binary};
+use crate::support::{KillOnDrop, LONG_TIMEOUT, items};
 
-const PROGRAM: &str = "kube-apiserver";
+const BINARY: &str = "kube-apiserver";
 
-/// The two API servers take turns at the same port, and each must read what the other wrote.
+/// The two API servers take turns on the same port, and each must read what the other wrote.
 #[test]
-#[ignore = "KUBE_APISERVER names a stock kube-apiserver, which is built for minutes"]
-fn a_stock_api_server_shares_the_store_with_ours() -> anyhow::Result<()> {
+#[ignore = "needs a stock kube-apiserver in KUBE_APISERVER; run `cargo xtask drop-in`"]
+fn a_stock_api_server_shares_the_store_with_trireme() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--nodes 0 --only store,apiserver --store-members 3"))?;
-    let kubectl = |line: &str| cluster.kubectl(line)?.ok().with_context(|| last_words(&cluster, PROGRAM));
+    let kubectl = |args: &str| cluster.kubectl(args)?.ok().with_context(|| log_tail(&cluster, BINARY));
     kubectl("create secret generic first --from-literal=key=value")?;
     cluster.stop()?;
     cluster.start_only("store")?;
     let stock = start(&cluster)?;
-    poll::until("kube-apiserver to be ready", LONG * 2, || kubectl("get --raw /readyz"))?;
+    poll::until("kube-apiserver to be ready", LONG_TIMEOUT * 2, || kubectl("get --raw /readyz"))?;
     ensure!(kubectl("get secret first -o jsonpath={.data.key}")? == "dmFsdWU=");
 
     kubectl("create configmap item-0")?;
     let mut watch = cluster.kubectl_command(&["get", "configmaps", "--watch", "-o", "name", "--request-timeout=90s"]);
-    let mut watch = Ending(watch.stdout(Stdio::piped()).spawn()?);
+    let mut watch = KillOnDrop(watch.stdout(Stdio::piped()).spawn()?);
     let events = BufReader::new(watch.0.stdout.take().context("stdout")?).lines();
     kubectl("create secret generic second --from-literal=key=value")?;
     kubectl("create deployment web --image=web")?;
@@ -38,7 +38,7 @@ fn a_stock_api_server_shares_the_store_with_ours() -> anyhow::Result<()> {
     ensure!(conflict.stderr.contains("Conflict"), "{conflict:?}");
     cluster.kill("store-1")?;
     for n in 1..5 {
-        poll::until("a write", LONG, || {
+        poll::until("a write", LONG_TIMEOUT, || {
             cluster.apply(&format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {{name: item-{n}}}"))
         })?;
     }
@@ -55,9 +55,9 @@ fn a_stock_api_server_shares_the_store_with_ours() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn start(cluster: &Cluster) -> anyhow::Result<Ending> {
+fn start(cluster: &Cluster) -> anyhow::Result<KillOnDrop> {
     let stores = ["store", "store-2", "store-3"].map(|name| Ok(format!("https://127.0.0.1:{}", cluster.port(name)?)));
-    let mut command = Command::new(upstream(PROGRAM)?);
+    let mut command = Command::new(upstream_binary(BINARY)?);
     command.current_dir(cluster.state().join("pki")).args([
         &format!("--etcd-servers={}", stores.into_iter().collect::<anyhow::Result<Vec<_>>>()?.join(",")),
         &format!("--secure-port={}", cluster.port("apiserver")?),
@@ -74,6 +74,6 @@ fn start(cluster: &Cluster) -> anyhow::Result<Ending> {
         "--service-cluster-ip-range=10.96.0.0/16",
         "--authorization-mode=Node,RBAC",
     ]);
-    let log = File::create(cluster.state().join("logs").join(format!("{PROGRAM}.log")))?;
-    Ok(Ending(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?))
+    let log = File::create(cluster.state().join("logs").join(format!("{BINARY}.log")))?;
+    Ok(KillOnDrop(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn()?))
 }

@@ -5,24 +5,24 @@ use std::{path::Path, process::Command};
 use anyhow::{Context as _, ensure};
 use trireme_testkit::{Cluster, Options};
 
-use super::{instead_of, last_words, runs_a_deployment};
+use super::{check_deployment_lifecycle, log_tail, start_with_replacement};
 
-const PROGRAM: &str = "kube-controller-manager";
+const BINARY: &str = "kube-controller-manager";
 
 #[test]
-#[ignore = "KUBE_CONTROLLER_MANAGER names a stock kube-controller-manager, which is built for minutes"]
+#[ignore = "needs a stock kube-controller-manager in KUBE_CONTROLLER_MANAGER; run `cargo xtask drop-in`"]
 fn a_deployment_runs_with_a_stock_controller_manager() -> anyhow::Result<()> {
-    let (cluster, _manager) = instead_of("controllers", PROGRAM, Options::default(), command)?;
-    runs_a_deployment(&cluster).with_context(|| last_words(&cluster, PROGRAM))?;
+    let (cluster, _manager) = start_with_replacement("controllers", BINARY, Options::default(), command)?;
+    check_deployment_lifecycle(&cluster).with_context(|| log_tail(&cluster, BINARY))?;
     let lease = cluster.kubectl("get lease kube-controller-manager -n kube-system -o json")?.json()?;
-    ensure!(lease["spec"]["holderIdentity"].is_string(), "nobody was elected: {lease}");
+    ensure!(lease["spec"]["holderIdentity"].is_string(), "no leader was elected: {lease}");
     Ok(())
 }
 
-fn command(cluster: &Cluster, program: &Path) -> anyhow::Result<Command> {
+fn command(cluster: &Cluster, binary: &Path) -> anyhow::Result<Command> {
     let pki = cluster.state().join("pki");
     let file = |flag: &str, name: &str| format!("--{flag}={}", pki.join(name).display());
-    let mut manager = Command::new(program);
+    let mut manager = Command::new(binary);
     manager.args([
         file("kubeconfig", "controllers.kubeconfig"),
         file("service-account-private-key-file", "sa.key"),

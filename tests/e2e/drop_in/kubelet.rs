@@ -11,40 +11,40 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 use trireme_testkit::{Cluster, Options, ports};
 
-use super::{instead_of, last_words, runs_a_deployment};
+use super::{check_deployment_lifecycle, log_tail, start_with_replacement};
 use crate::containers;
 
-const PROGRAM: &str = "kubelet";
+const BINARY: &str = "kubelet";
 /// The mount point of the cgroup v1 hierarchies.
-const CGROUPS: &str = "/sys/fs/cgroup";
+const CGROUP_MOUNT: &str = "/sys/fs/cgroup";
 
 #[test]
-#[ignore = "KUBELET names a stock kubelet, which is built for minutes"]
+#[ignore = "needs a stock kubelet in KUBELET; run `cargo xtask drop-in`"]
 fn a_deployment_runs_with_a_stock_kubelet() -> anyhow::Result<()> {
-    let (cluster, _kubelet) = instead_of("kubelet", PROGRAM, Options::default(), command)?;
-    runs_a_deployment(&cluster).with_context(|| last_words(&cluster, PROGRAM))
+    let (cluster, _kubelet) = start_with_replacement("kubelet", BINARY, Options::default(), command)?;
+    check_deployment_lifecycle(&cluster).with_context(|| log_tail(&cluster, BINARY))
 }
 
 /// Runs on the first node and in its network, with the names, keys and directories that Trireme's kubelet would use.
-fn command(cluster: &Cluster, program: &Path) -> anyhow::Result<Command> {
+fn command(cluster: &Cluster, binary: &Path) -> anyhow::Result<Command> {
     let state = cluster.state();
-    let (pki, folder) = (state.join("pki"), state.join("nodes/1"));
+    let (pki, node_dir) = (state.join("pki"), state.join("nodes/1"));
     let instance: Value = serde_json::from_slice(&fs::read(state.join("instance.json"))?)?;
     let cgroup = format!("trireme-{}-n1", instance["id"].as_str().context("id")?);
-    make_cgroup(&cgroup)?;
-    fs::create_dir_all(folder.join("manifests"))?;
-    let configuration = folder.join("kubelet.json");
-    let text = configuration_of(&folder, &pki, &cgroup, &containers::socket(cluster, 1)?, ports::reserve()?);
+    create_cgroup(&cgroup)?;
+    fs::create_dir_all(node_dir.join("manifests"))?;
+    let configuration = node_dir.join("kubelet.json");
+    let text = kubelet_config(&node_dir, &pki, &cgroup, &containers::socket(cluster, 1)?, ports::reserve()?);
     fs::write(&configuration, text.to_string())?;
 
     let mut kubelet = Command::new("nsenter");
-    kubelet.arg(format!("--net=/proc/{}/ns/net", cluster.pid("containerd-1")?)).arg("--").arg(program);
+    kubelet.arg(format!("--net=/proc/{}/ns/net", cluster.pid("containerd-1")?)).arg("--").arg(binary);
     let file = |flag: &str, path: PathBuf| format!("--{flag}={}", path.display());
     kubelet.args([
         file("config", configuration),
         file("kubeconfig", pki.join("kubelet-node-1.kubeconfig")),
-        file("root-dir", folder.join("kubelet")),
-        file("cert-dir", folder.join("kubelet/pki")),
+        file("root-dir", node_dir.join("kubelet")),
+        file("cert-dir", node_dir.join("kubelet/pki")),
         "--hostname-override=node-1".to_owned(),
         format!("--node-ip={}", address(&instance)),
     ]);
@@ -55,11 +55,11 @@ fn command(cluster: &Cluster, program: &Path) -> anyhow::Result<Command> {
 /// otherwise the next one.
 fn address(instance: &Value) -> String {
     let network = &instance["network"];
-    let last = if instance["nodes"]["1"] == true { 1 } else { 2 };
-    format!("{}.{}.{}.{last}", network[0], network[1], network[2])
+    let last_octet = if instance["nodes"]["1"] == true { 1 } else { 2 };
+    format!("{}.{}.{}.{last_octet}", network[0], network[1], network[2])
 }
 
-fn configuration_of(folder: &Path, pki: &Path, cgroup: &str, socket: &str, port: u16) -> Value {
+fn kubelet_config(node_dir: &Path, pki: &Path, cgroup: &str, socket: &str, port: u16) -> Value {
     json!({
         "apiVersion": "kubelet.config.k8s.io/v1beta1",
         "kind": "KubeletConfiguration",
@@ -73,9 +73,9 @@ fn configuration_of(folder: &Path, pki: &Path, cgroup: &str, socket: &str, port:
         "cgroupRoot": format!("/{cgroup}"),
         "failCgroupV1": false,
         "failSwapOn": false,
-        "staticPodPath": folder.join("manifests"),
-        "podLogsDir": folder.join("pod-logs"),
-        "volumePluginDir": folder.join("volume-plugins"),
+        "staticPodPath": node_dir.join("manifests"),
+        "podLogsDir": node_dir.join("pod-logs"),
+        "volumePluginDir": node_dir.join("volume-plugins"),
         "clusterDNS": ["10.96.0.10"],
         "clusterDomain": "cluster.local",
         // Trireme's proxy does not need these iptables chains.
@@ -90,15 +90,15 @@ fn configuration_of(folder: &Path, pki: &Path, cgroup: &str, socket: &str, port:
 }
 
 /// Creates the parent cgroup of Pods, which the kubelet expects to exist. `trireme down` removes it.
-fn make_cgroup(name: &str) -> anyhow::Result<()> {
-    for hierarchy in fs::read_dir(CGROUPS)? {
+fn create_cgroup(name: &str) -> anyhow::Result<()> {
+    for hierarchy in fs::read_dir(CGROUP_MOUNT)? {
         let hierarchy = hierarchy?.path();
         let cgroup = hierarchy.join(name);
         fs::create_dir_all(&cgroup).with_context(|| cgroup.display().to_string())?;
         // A new cpuset is empty, and nothing can run in it.
         for file in ["cpuset.cpus", "cpuset.mems"] {
-            if let Ok(all) = fs::read_to_string(hierarchy.join(file)) {
-                fs::write(cgroup.join(file), all).with_context(|| format!("{file} of {}", cgroup.display()))?;
+            if let Ok(value) = fs::read_to_string(hierarchy.join(file)) {
+                fs::write(cgroup.join(file), value).with_context(|| format!("{file} of {}", cgroup.display()))?;
             }
         }
     }

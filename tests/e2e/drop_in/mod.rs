@@ -18,92 +18,98 @@ use trireme_testkit::{Cluster, Options, kubectl, poll};
 
 use crate::{
     containers,
-    support::{Ending, LONG, WEB, http_get, items, ready_pods},
+    support::{KillOnDrop, LONG_TIMEOUT, WEB, http_get, items, ready_pods},
 };
 
-/// The parts that start before the component. The others depend on its work, such as a Node or its Pod CIDR.
-const FIRST: &str = "store,nats,apiserver,containerd";
-/// All of Trireme's parts.
-const PARTS: [&str; 10] =
+/// The components that start before the upstream one. The others depend on its work, such as a Node or its Pod CIDR.
+const PREREQUISITES: &str = "store,nats,apiserver,containerd";
+/// All of Trireme's components.
+const COMPONENTS: [&str; 10] =
     ["store", "nats", "apiserver", "controllers", "scheduler", "containerd", "kubelet", "proxy", "network", "dns"];
 
-/// Starts an instance with an upstream binary in place of Trireme's `part`. `command` builds its command line, and an
-/// environment variable named after it, such as `KUBE_SCHEDULER`, has its path.
+/// Starts an instance with an upstream binary in place of Trireme's `component`. `command` builds its command line, and
+/// an environment variable named after it, such as `KUBE_SCHEDULER`, has its path.
 ///
 /// The process stops when the second return value is dropped. That must precede the instance's shutdown, or a kubelet
 /// would restart what `trireme down` stops.
-fn instead_of(
-    part: &str,
-    program: &str,
+fn start_with_replacement(
+    component: &str,
+    binary: &str,
     options: Options,
     command: impl FnOnce(&Cluster, &Path) -> anyhow::Result<Command>,
-) -> anyhow::Result<(Cluster, Ending)> {
-    let path = upstream(program)?;
+) -> anyhow::Result<(Cluster, KillOnDrop)> {
+    let path = upstream_binary(binary)?;
     let cluster = Cluster::new(options)?;
-    cluster.start_only(FIRST)?;
-    identities(&cluster)?;
-    let log = File::create(cluster.state().join("logs").join(format!("{program}.log")))?;
+    cluster.start_only(PREREQUISITES)?;
+    create_kubeconfigs(&cluster)?;
+    let log = File::create(cluster.state().join("logs").join(format!("{binary}.log")))?;
     let mut command = command(&cluster, &path)?;
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-    let component = Ending(command.spawn().with_context(|| format!("cannot run {command:?}"))?);
-    let others: Vec<&str> = PARTS.into_iter().filter(|other| *other != part).collect();
-    cluster.start_only(&others.join(",")).with_context(|| last_words(&cluster, program))?;
+    let child = KillOnDrop(command.spawn().with_context(|| format!("cannot run {command:?}"))?);
+    let others: Vec<&str> = COMPONENTS.into_iter().filter(|other| *other != component).collect();
+    cluster.start_only(&others.join(",")).with_context(|| log_tail(&cluster, binary))?;
     let running = cluster.processes()?;
-    ensure!(!running.iter().any(|process| process.starts_with(part)), "ours is there too: {running:?}");
-    Ok((cluster, component))
+    ensure!(
+        !running.iter().any(|process| process.starts_with(component)),
+        "Trireme's own component is also running: {running:?}"
+    );
+    Ok((cluster, child))
 }
 
 /// The path of an upstream binary, from the environment variable named after it.
-fn upstream(program: &str) -> anyhow::Result<PathBuf> {
-    let variable = program.to_uppercase().replace('-', "_");
+fn upstream_binary(binary: &str) -> anyhow::Result<PathBuf> {
+    let variable = binary.to_uppercase().replace('-', "_");
     let path = std::env::var_os(&variable).map(PathBuf::from);
-    path.with_context(|| format!("{variable} is not set: `cargo xtask drop-in` builds {program} and sets it"))
+    path.with_context(|| format!("{variable} is not set: `cargo xtask drop-in` builds {binary} and sets it"))
 }
 
 /// Runs `trireme pki` to create the kubeconfigs of components that were not started.
-fn identities(cluster: &Cluster) -> anyhow::Result<()> {
-    let mut pki = Command::new(trireme_testkit::program()?);
+fn create_kubeconfigs(cluster: &Cluster) -> anyhow::Result<()> {
+    let mut pki = Command::new(trireme_testkit::trireme_binary()?);
     pki.arg("pki").arg("--dir").arg(cluster.state().join("pki"));
     pki.arg(format!("--server=https://127.0.0.1:{}", cluster.port("apiserver")?));
     kubectl::run(pki, "")?.ok().map(drop)
 }
 
 /// The end of a component's log, for error messages.
-fn last_words(cluster: &Cluster, program: &str) -> String {
-    const LINES: usize = 80;
-    let log = cluster.log(program);
+fn log_tail(cluster: &Cluster, binary: &str) -> String {
+    const TAIL_LINES: usize = 80;
+    let log = cluster.log(binary);
     let lines: Vec<&str> = log.lines().collect();
-    format!("{program}:\n{}", lines[lines.len().saturating_sub(LINES)..].join("\n"))
+    format!("{binary}:\n{}", lines[lines.len().saturating_sub(TAIL_LINES)..].join("\n"))
 }
 
 /// Checks that a Deployment's Pods run, serve behind their Service, scale up and down, and are deleted with it.
-fn runs_a_deployment(cluster: &Cluster) -> anyhow::Result<()> {
+fn check_deployment_lifecycle(cluster: &Cluster) -> anyhow::Result<()> {
     cluster.apply(WEB)?;
     for pod in ready_pods(cluster, "app=web", 2)? {
         ensure!(pod["status"]["phase"] == "Running", "{}", pod["status"]);
     }
     let service = cluster.kubectl("get service web -o json")?.json()?;
     let address = service["spec"]["clusterIP"].as_str().context("clusterIP")?;
-    poll::until("the Service answers", LONG, || http_get(address, 80, "/"))?;
-    let said = cluster.kubectl("logs deployment/web")?.ok()?;
-    ensure!(said.contains("serves on port 8080"), "{said}");
+    poll::until("the Service responds", LONG_TIMEOUT, || http_get(address, 80, "/"))?;
+    let logs = cluster.kubectl("logs deployment/web")?.ok()?;
+    ensure!(logs.contains("serves on port 8080"), "{logs}");
 
-    let scaled = |count: usize| {
+    let scale = |count: usize| {
         cluster.kubectl(&format!("scale deployment web --replicas={count}"))?.ok()?;
         ready_pods(cluster, "app=web", count)
     };
-    scaled(4)?;
-    let last = scaled(1)?;
+    scale(4)?;
+    let last = scale(1)?;
     cluster.kubectl("delete deployment web")?.ok()?;
-    poll::until("no Pods", LONG, || {
-        let left = items(cluster, "get pods -l app=web -o json")?;
-        if !left.is_empty() {
-            bail!("{} are left", left.len());
+    poll::until("no Pods", LONG_TIMEOUT, || {
+        let remaining = items(cluster, "get pods -l app=web -o json")?;
+        if !remaining.is_empty() {
+            bail!("{} are left", remaining.len());
         }
         Ok(())
     })?;
     for pod in &last {
-        ensure!(!containers::runs(cluster, 1, &containers::id(pod)?)?, "its container still runs: {pod}");
+        ensure!(
+            !containers::is_running(cluster, 1, &containers::id(pod)?)?,
+            "the Pod's container is still running: {pod}"
+        );
     }
     Ok(())
 }

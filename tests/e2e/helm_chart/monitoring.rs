@@ -1,4 +1,5 @@
-//! Scrapes the release's Pods as Prometheus would by its ServiceMonitor, and compares the result with the alerts and the dashboard.
+//! Scrapes the release's Pods as Prometheus would by its ServiceMonitor, and compares the result with the alerts and
+//! the dashboard.
 
 use std::{collections::BTreeSet, fs, path::Path, thread, time::Duration};
 
@@ -9,7 +10,7 @@ use serde_json::Value;
 use trireme_testkit::{kubectl, poll};
 
 use super::release::Release;
-use crate::support::LONG;
+use crate::support::LONG_TIMEOUT;
 
 /// As in `values.yaml`.
 const SHARDS: u32 = 8;
@@ -32,15 +33,16 @@ impl Target {
 
 /// Waits until `count` workers hold all shards among them.
 pub(super) fn wait_for_workers(release: &Release<'_>, count: usize) -> anyhow::Result<()> {
-    poll::until(&format!("{count} workers to share the shards"), LONG * 2, || {
+    poll::until(&format!("{count} workers to share the shards"), LONG_TIMEOUT * 2, || {
         thread::sleep(Duration::from_secs(1));
         let workers =
             targets(release)?.into_iter().filter(|target| target.pod.starts_with("demo-trireme-controllers-"));
         let metrics: String = workers.map(|worker| worker.scrape(release)).collect::<Result<_, _>>()?;
-        let held = metrics.lines().filter_map(|line| line.strip_prefix(SHARDS_HELD)).map(str::parse);
-        let held: Vec<u32> = held.collect::<Result<_, _>>()?;
-        let is_shared = held.len() == count && !held.contains(&0) && held.iter().sum::<u32>() == SHARDS;
-        ensure!(is_shared, "they hold {held:?}");
+        let shard_counts = metrics.lines().filter_map(|line| line.strip_prefix(SHARDS_HELD)).map(str::parse);
+        let shard_counts: Vec<u32> = shard_counts.collect::<Result<_, _>>()?;
+        let is_shared =
+            shard_counts.len() == count && !shard_counts.contains(&0) && shard_counts.iter().sum::<u32>() == SHARDS;
+        ensure!(is_shared, "the workers hold {shard_counts:?}");
         Ok(())
     })
 }
@@ -50,12 +52,12 @@ pub(super) fn check_metric_names(release: &Release<'_>) -> anyhow::Result<()> {
     let rules = release.get("prometheusrule demo-trireme-alerts")?;
     let dashboard = release.get("configmap demo-trireme-dashboard")?;
     let dashboard: Value = serde_json::from_str(text(&dashboard["data"]["trireme.json"]))?;
-    let alerts = each(&rules["spec"]["groups"]).flat_map(|group| each(&group["rules"]));
-    let queries = each(&dashboard["panels"]).flat_map(|panel| each(&panel["targets"]));
+    let alerts = items(&rules["spec"]["groups"]).flat_map(|group| items(&group["rules"]));
+    let queries = items(&dashboard["panels"]).flat_map(|panel| items(&panel["targets"]));
     let used: BTreeSet<String> = alerts.chain(queries).flat_map(|query| metric_names(text(&query["expr"]))).collect();
     ensure!(used.len() > 15, "too few names were found: {used:?}");
 
-    poll::until("all metrics to be exported", LONG, || {
+    poll::until("all metrics to be exported", LONG_TIMEOUT, || {
         let targets = targets(release)?;
         // Three store members, and one Pod of each of the five other services.
         ensure!(targets.len() == 8, "there are {} targets", targets.len());
@@ -69,7 +71,7 @@ pub(super) fn check_metric_names(release: &Release<'_>) -> anyhow::Result<()> {
     })
 }
 
-/// No service shows its metrics to a client without a certificate.
+/// No service serves its metrics to a client without a certificate.
 pub(super) fn check_metrics_are_private(release: &Release<'_>) -> anyhow::Result<()> {
     for mut target in targets(release)? {
         target.flags.retain(|flag| !flag.starts_with("--client-"));
@@ -82,11 +84,11 @@ pub(super) fn check_metrics_are_private(release: &Release<'_>) -> anyhow::Result
     Ok(())
 }
 
-/// The metrics in a PromQL expression: the identifiers that are no functions, keywords, labels or ranges.
+/// The metrics in a PromQL expression: the identifiers that are not functions, keywords, labels or ranges.
 fn metric_names(expression: &str) -> Vec<String> {
-    let other = Regex::new(r"\{[^}]*\}|\[[^\]]*\]|\w+ by \([^)]*\)|\w+\(").unwrap();
+    let non_metrics = Regex::new(r"\{[^}]*\}|\[[^\]]*\]|\w+ by \([^)]*\)|\w+\(").unwrap();
     let identifier = Regex::new(r"\b[a-z]\w*").unwrap();
-    identifier.find_iter(&other.replace_all(expression, " ")).map(|name| name.as_str().to_owned()).collect()
+    identifier.find_iter(&non_metrics.replace_all(expression, " ")).map(|name| name.as_str().to_owned()).collect()
 }
 
 /// The ready Pods that the ServiceMonitor selects.
@@ -97,11 +99,11 @@ fn targets(release: &Release<'_>) -> anyhow::Result<Vec<Target>> {
     // EndpointSlices inherit the labels of their Service.
     let slices = release.get(&format!("endpointslices --selector={}", labels.join(",")))?;
     let mut targets = Vec::new();
-    for endpoint in each(&monitor["spec"]["endpoints"]) {
+    for endpoint in items(&monitor["spec"]["endpoints"]) {
         let tls = tls_flags(release, &endpoint["tlsConfig"])?;
-        for slice in each(&slices["items"]) {
-            let Some(port) = each(&slice["ports"]).find(|port| port["name"] == endpoint["port"]) else { continue };
-            for pod in each(&slice["endpoints"]).filter(|pod| pod["conditions"]["ready"] == true) {
+        for slice in items(&slices["items"]) {
+            let Some(port) = items(&slice["ports"]).find(|port| port["name"] == endpoint["port"]) else { continue };
+            for pod in items(&slice["endpoints"]).filter(|pod| pod["conditions"]["ready"] == true) {
                 let (scheme, address) = (text(&endpoint["scheme"]), text(&pod["addresses"][0]));
                 let mut flags = tls.clone();
                 flags.push(format!("--server={scheme}://{address}:{}", port["port"]));
@@ -131,7 +133,7 @@ fn tls_flags(release: &Release<'_>, config: &Value) -> anyhow::Result<Vec<String
     Ok(flags)
 }
 
-fn each(list: &Value) -> impl Iterator<Item = &Value> {
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
     list.as_array().into_iter().flatten()
 }
 

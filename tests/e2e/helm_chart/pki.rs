@@ -3,17 +3,17 @@
 use std::{fs, process::Command};
 
 use anyhow::ensure;
-use trireme_testkit::{Cluster, Options, kubectl, program};
+use trireme_testkit::{Cluster, Options, kubectl, trireme_binary};
 
 #[test]
 fn keys_are_generated_once_and_never_replaced() -> anyhow::Result<()> {
     let cluster = Cluster::up(Options::new("--nodes 0 --only store,apiserver"))?;
-    let scratch = tempfile::tempdir()?;
-    let dir = scratch.path().join("pki");
+    let temp_dir = tempfile::tempdir()?;
+    let dir = temp_dir.path().join("pki");
     let pki = |flags: &[&str]| {
         // Like a Job, each run starts without files.
         let _absent = fs::remove_dir_all(&dir);
-        let mut command = Command::new(program()?);
+        let mut command = Command::new(trireme_binary()?);
         command.args(["pki", "--secret=keys", "--secret-shares=apiserver,scheduler", "--dir"]).arg(&dir).args(flags);
         command.env("KUBECONFIG", cluster.kubeconfig());
         kubectl::run(command, "")
@@ -28,8 +28,8 @@ fn keys_are_generated_once_and_never_replaced() -> anyhow::Result<()> {
     let output = pki(&["--api-addresses=api.example.com"])?.ok()?;
     ensure!(output.contains("keys-apiserver updated") && output.contains("keys-scheduler unchanged"), "{output}");
     let after = data("keys-apiserver")?;
-    for (file, content) in before.as_object().into_iter().flatten() {
-        ensure!((after[file] != *content) == (file == "apiserver.crt"), "only the certificate may change: {file}");
+    for (file, contents) in before.as_object().into_iter().flatten() {
+        ensure!((after[file] != *contents) == (file == "apiserver.crt"), "only the certificate may change: {file}");
     }
 
     cluster.kubectl("delete secret keys-scheduler")?.ok()?;

@@ -13,11 +13,11 @@ use tempfile::TempDir;
 use trireme_testkit::{
     Cluster, installed,
     kubectl::{self, Output},
-    poll, program,
+    poll, trireme_binary,
 };
 
 use super::{CHART, VALUES, values};
-use crate::support::{Ending, LONG};
+use crate::support::{KillOnDrop, LONG_TIMEOUT};
 
 const NAMESPACE: &str = "control-plane";
 
@@ -40,7 +40,7 @@ impl<'a> Release<'a> {
         release.host(&format!("create namespace {NAMESPACE}"))?;
         release.host(&format!("label namespace {NAMESPACE} pod-security.kubernetes.io/enforce=restricted"))?;
         let notes = release.helm("install", &[CHART, VALUES, "--wait"])?;
-        release.follow(&notes)?;
+        release.follow_notes(&notes)?;
         release.address = release.host("get service demo-trireme-apiserver --output=jsonpath={.spec.clusterIP}")?;
         Ok(release)
     }
@@ -52,10 +52,10 @@ impl<'a> Release<'a> {
         let names: BTreeSet<&str> = names.map(|name| name.trim_matches('"')).collect();
         let archive = self.directory.path().join("image.tar");
         let mut build = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/e2e/helm_chart/build-image.sh"));
-        build.arg(&archive).arg(installed("images/debian-apps-1.tar")).arg(program()?);
+        build.arg(&archive).arg(installed("images/debian-apps-1.tar")).arg(trireme_binary()?);
         build.args([installed("bin/kubectl"), installed("tools/jaeger-v1.76.0/jaeger")]).args(names);
         kubectl::run(build, "")?.ok()?;
-        let mut load = Command::new(program()?);
+        let mut load = Command::new(trireme_binary()?);
         load.args(["image", "load", "--state-dir"]).arg(self.host.state()).arg(archive);
         kubectl::run(load, "")?.ok().map(drop)
     }
@@ -76,8 +76,8 @@ impl<'a> Release<'a> {
             .concat()
     }
 
-    /// Saves and uses the kubeconfig with the very commands that the release's notes print.
-    fn follow(&self, notes: &str) -> anyhow::Result<()> {
+    /// Saves and uses the kubeconfig with the exact commands that the release's notes print.
+    fn follow_notes(&self, notes: &str) -> anyhow::Result<()> {
         let step = |containing: &str| {
             let line = notes.lines().find(|line| line.contains(containing)).context("the notes lack a step")?;
             anyhow::Ok(line.trim())
@@ -89,19 +89,19 @@ impl<'a> Release<'a> {
         };
         kubectl::run(shell(step("get secret")?)?, "")?.ok()?;
         let forward = format!("exec {}", step("7443:6443")?);
-        let _forwarding = Ending(shell(&forward)?.stdout(Stdio::null()).spawn()?);
-        poll::until("the hosted cluster to respond", LONG, || {
+        let _forwarding = KillOnDrop(shell(&forward)?.stdout(Stdio::null()).spawn()?);
+        poll::until("the hosted cluster to respond", LONG_TIMEOUT, || {
             let namespaces = kubectl::run(shell(step("get namespaces")?)?, "")?.ok()?;
             ensure!(namespaces.contains("kube-system") && !namespaces.contains(NAMESPACE), "{namespaces}");
             Ok(())
         })
     }
 
-    /// A program as a user of the host cluster runs it.
-    fn command(&self, program: impl Into<PathBuf>) -> anyhow::Result<Command> {
+    /// A command with the environment of a user of the host cluster.
+    fn command(&self, binary: impl Into<PathBuf>) -> anyhow::Result<Command> {
         let path = env::var_os("PATH").unwrap_or_default();
         let path = env::join_paths([installed("bin")].into_iter().chain(env::split_paths(&path)))?;
-        let mut command = Command::new(program.into());
+        let mut command = Command::new(binary.into());
         command.current_dir(&self.directory).env("PATH", path);
         command.env("HOME", self.directory.path()).env("KUBECONFIG", self.host.kubeconfig());
         Ok(command)
@@ -131,8 +131,8 @@ impl<'a> Release<'a> {
     }
 
     /// An object or a list of the host cluster.
-    pub(super) fn get(&self, what: &str) -> anyhow::Result<Value> {
-        Ok(serde_json::from_str(&self.host(&format!("get {what} --output=json"))?)?)
+    pub(super) fn get(&self, resource: &str) -> anyhow::Result<Value> {
+        Ok(serde_json::from_str(&self.host(&format!("get {resource} --output=json"))?)?)
     }
 
     /// The data of the Secret `demo-trireme-NAME`.

@@ -27,7 +27,7 @@ fn the_chart_passes_lint_and_has_the_version_of_the_services() -> anyhow::Result
 }
 
 #[test]
-fn wrong_values_are_rejected_with_their_names() {
+fn invalid_values_are_rejected_by_name() {
     for (values, message) in [
         ("store.replicas=2", "/store/replicas"),
         ("apiserver.replicas=0", "/apiserver/replicas"),
@@ -76,7 +76,7 @@ fn external_servers_replace_the_bundled_ones() -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_autoscaler_owns_the_number_of_workers() -> anyhow::Result<()> {
+fn autoscaling_omits_the_replica_count() -> anyhow::Result<()> {
     let manifests = template(&["--set=controllers.autoscaling.enabled=true", "--show-only=templates/controllers.yaml"]);
     let manifests = manifests.ok()?;
     assert!(manifests.contains("kind: HorizontalPodAutoscaler") && !manifests.contains(" replicas:"), "{manifests}");

@@ -28,13 +28,13 @@ pub(super) struct Version {
 }
 
 /// A recording in progress.
-pub(super) struct Record {
+pub(super) struct Recording {
     channel: Channel,
     versions: tokio::task::JoinHandle<anyhow::Result<Vec<Version>>>,
     until: tokio::sync::watch::Sender<i64>,
 }
 
-impl Record {
+impl Recording {
     /// Starts watching the store at the current revision.
     pub(super) async fn start(cluster: &Cluster) -> anyhow::Result<Self> {
         let pki = |file: &str| std::fs::read(cluster.state().join("pki").join(file)).with_context(|| file.to_owned());
@@ -44,12 +44,12 @@ impl Record {
         let url = format!("https://127.0.0.1:{}", cluster.port("store")?);
         let channel = Channel::from_shared(url)?.tls_config(tls)?.connect().await?;
         let (until, end) = tokio::sync::watch::channel(i64::MAX);
-        let versions = tokio::spawn(follow(channel.clone(), end));
+        let versions = tokio::spawn(watch_history(channel.clone(), end));
         Ok(Self { channel, versions, until })
     }
 
     /// Stops recording, and returns all versions up to now.
-    pub(super) async fn end(self) -> anyhow::Result<Vec<Version>> {
+    pub(super) async fn finish(self) -> anyhow::Result<Vec<Version>> {
         let now =
             KvClient::new(self.channel).range(RangeRequest { key: "/".into(), ..RangeRequest::default() }).await?;
         self.until.send_replace(now.into_inner().header.context("no header")?.revision);
@@ -57,7 +57,7 @@ impl Record {
     }
 }
 
-async fn follow(channel: Channel, mut end: tokio::sync::watch::Receiver<i64>) -> anyhow::Result<Vec<Version>> {
+async fn watch_history(channel: Channel, mut end: tokio::sync::watch::Receiver<i64>) -> anyhow::Result<Vec<Version>> {
     let create = WatchCreateRequest {
         key: "/registry/".into(),
         range_end: "/registry0".into(),

@@ -16,8 +16,8 @@ use serde_json::Value;
 use trireme_client::Fence;
 use trireme_testkit::{Cluster, poll, ports};
 
-use super::CLAIM;
-use crate::support::{LONG, http_get};
+use super::LEASE_DURATION;
+use crate::support::{LONG_TIMEOUT, http_get};
 
 /// The name of the workers' shard lease group.
 const GROUP: &str = "trireme-controllers";
@@ -33,7 +33,7 @@ struct Worker {
     port: u16,
     process: Child,
     started: Instant,
-    frozen: Option<Instant>,
+    paused_at: Option<Instant>,
 }
 
 /// All workers, and a second API server.
@@ -44,7 +44,7 @@ pub(super) struct Workers {
     logs: std::path::PathBuf,
     workers: Vec<Worker>,
     /// The port of the worker that `up` started, which gets no faults.
-    first: u16,
+    first_port: u16,
     uptimes: Uptimes,
     /// The fences that the paused workers held when they were paused.
     stale: Vec<Fence>,
@@ -54,28 +54,28 @@ pub(super) struct Workers {
 /// The command line of a process that `up` started.
 fn command(cluster: &Cluster, process: &str) -> anyhow::Result<Vec<String>> {
     let line = fs::read(format!("/proc/{}/cmdline", cluster.pid(process)?))?;
-    let words = String::from_utf8(line)?;
-    Ok(words.split_terminator('\0').map(str::to_owned).collect())
+    let cmdline = String::from_utf8(line)?;
+    Ok(cmdline.split_terminator('\0').map(str::to_owned).collect())
 }
 
 /// Sets a flag's value.
-fn set(command: &mut Vec<String>, flag: &str, value: &str) {
-    command.retain(|word| !word.starts_with(&format!("--{flag}=")));
+fn set_flag(command: &mut Vec<String>, flag: &str, value: &str) {
+    command.retain(|arg| !arg.starts_with(&format!("--{flag}=")));
     command.push(format!("--{flag}={value}"));
 }
 
 fn spawn(command: &[String], log: &std::path::Path) -> anyhow::Result<Child> {
-    let (program, arguments) = command.split_first().context("no program")?;
+    let (binary, arguments) = command.split_first().context("empty command line")?;
     let log = fs::File::create(log)?;
-    let mut command = Command::new(program);
+    let mut command = Command::new(binary);
     Ok(command.args(arguments).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?)
 }
 
 /// A worker's view of the shard leases. `/debug/shards` lists those first, and then the leader's lease.
 fn overview(port: u16) -> anyhow::Result<Value> {
-    let page: Value = serde_json::from_str(&http_get("127.0.0.1", port, "/debug/shards")?)?;
-    ensure!(page[0]["identity"].is_string(), "no claims: {page}");
-    Ok(page[0].clone())
+    let body: Value = serde_json::from_str(&http_get("127.0.0.1", port, "/debug/shards")?)?;
+    ensure!(body[0]["identity"].is_string(), "no shard leases: {body}");
+    Ok(body[0].clone())
 }
 
 impl Workers {
@@ -84,20 +84,30 @@ impl Workers {
         let logs = cluster.state().join("logs");
         let (port, resources) = (ports::reserve()?, ports::reserve()?);
         let mut apiserver = command(cluster, "apiserver")?;
-        set(&mut apiserver, "secure-port", &port.to_string());
-        set(&mut apiserver, "resources-port", &resources.to_string());
+        set_flag(&mut apiserver, "secure-port", &port.to_string());
+        set_flag(&mut apiserver, "resources-port", &resources.to_string());
         let apiserver = spawn(&apiserver, &logs.join("apiserver-2.log"))?;
-        poll::until("the second API server listens", LONG, || {
+        poll::until("the second API server listens", LONG_TIMEOUT, || {
             Ok(std::net::TcpStream::connect(("127.0.0.1", resources)).map(drop)?)
         })?;
         let mut command = command(cluster, "controllers")?;
         let endpoints = [cluster.port("resources")?, resources].map(|port| format!("https://127.0.0.1:{port}"));
-        set(&mut command, "resources-endpoint", &endpoints.join(","));
+        set_flag(&mut command, "resources-endpoint", &endpoints.join(","));
         let port = cluster.port("controllers")?;
-        let identity = poll::until("the first worker looks", LONG, || overview(port))?["identity"].clone();
+        let identity =
+            poll::until("the first worker lists its shards", LONG_TIMEOUT, || overview(port))?["identity"].clone();
         let identity = identity.as_str().context("identity")?.to_owned();
         let uptimes = BTreeMap::from([(identity, vec![(SystemTime::now(), None)])]);
-        Ok(Self { command, endpoints, logs, workers: Vec::new(), first: port, uptimes, stale: Vec::new(), apiserver })
+        Ok(Self {
+            command,
+            endpoints,
+            logs,
+            workers: Vec::new(),
+            first_port: port,
+            uptimes,
+            stale: Vec::new(),
+            apiserver,
+        })
     }
 
     /// The gRPC endpoints of both API servers.
@@ -116,33 +126,34 @@ impl Workers {
         }
         let port = ports::reserve()?;
         let mut command = self.command.clone();
-        set(&mut command, "health-bind-address", &format!("127.0.0.1:{port}"));
+        set_flag(&mut command, "health-bind-address", &format!("127.0.0.1:{port}"));
         let start_time = SystemTime::now();
         let process = spawn(&command, &self.logs.join(format!("worker-{}.log", self.uptimes.len())))?;
-        let identity = poll::until("a worker looks", LONG, || overview(port))?["identity"].clone();
+        let identity = poll::until("the worker lists its shards", LONG_TIMEOUT, || overview(port))?["identity"].clone();
         let identity = identity.as_str().context("identity")?.to_owned();
         self.uptimes.insert(identity.clone(), vec![(start_time, None)]);
-        self.workers.push(Worker { identity, port, process, started: Instant::now(), frozen: None });
+        self.workers.push(Worker { identity, port, process, started: Instant::now(), paused_at: None });
         Ok(())
     }
 
     /// Waits, and resumes the workers that have been paused for longer than the lease duration.
-    pub(super) fn pass(&mut self, time: Duration) -> anyhow::Result<()> {
+    pub(super) fn advance(&mut self, time: Duration) -> anyhow::Result<()> {
         std::thread::sleep(time);
-        self.wake(CLAIM + Duration::from_secs(4))
+        self.resume_paused(LEASE_DURATION + Duration::from_secs(4))
     }
 
     /// Resumes all paused workers.
-    pub(super) fn thaw(&mut self) -> anyhow::Result<()> {
-        while self.workers.iter().any(|worker| worker.frozen.is_some()) {
-            self.pass(Duration::from_secs(1))?;
+    pub(super) fn resume_all(&mut self) -> anyhow::Result<()> {
+        while self.workers.iter().any(|worker| worker.paused_at.is_some()) {
+            self.advance(Duration::from_secs(1))?;
         }
         Ok(())
     }
 
-    fn wake(&mut self, past: Duration) -> anyhow::Result<()> {
-        for worker in self.workers.iter_mut().filter(|w| w.frozen.is_some_and(|since| since.elapsed() >= past)) {
-            worker.frozen = None;
+    fn resume_paused(&mut self, min_pause: Duration) -> anyhow::Result<()> {
+        for worker in self.workers.iter_mut().filter(|w| w.paused_at.is_some_and(|since| since.elapsed() >= min_pause))
+        {
+            worker.paused_at = None;
             self.uptimes.entry(worker.identity.clone()).or_default().push((SystemTime::now(), None));
             signal(worker, Signal::SIGCONT)?;
         }
@@ -151,22 +162,22 @@ impl Workers {
 
     /// The longest-running worker that may get a fault.
     fn victim(&self) -> Option<usize> {
-        let awake = self.workers.iter().enumerate().filter(|(_, worker)| worker.frozen.is_none());
-        awake.min_by_key(|(_, worker)| worker.started).map(|(index, _)| index)
+        let running = self.workers.iter().enumerate().filter(|(_, worker)| worker.paused_at.is_none());
+        running.min_by_key(|(_, worker)| worker.started).map(|(index, _)| index)
     }
 
-    fn over(&mut self, identity: &str) {
+    fn record_stop(&mut self, identity: &str) {
         if let Some((_, until)) = self.uptimes.get_mut(identity).and_then(|uptimes| uptimes.last_mut()) {
             *until = Some(SystemTime::now());
         }
     }
 
     /// Pauses a worker with SIGSTOP until its leases have expired.
-    pub(super) fn freeze(&mut self) -> anyhow::Result<()> {
+    pub(super) fn pause(&mut self) -> anyhow::Result<()> {
         let Some(victim) = self.victim() else { return Ok(()) };
         let seen = overview(self.workers[victim].port)?;
         signal(&self.workers[victim], Signal::SIGSTOP)?;
-        let its = |shard: &&Value| shard["holder"] == *self.workers[victim].identity;
+        let is_held = |shard: &&Value| shard["holder"] == *self.workers[victim].identity;
         let fence = |shard: &Value| {
             let number = shard["shard"].as_u64().and_then(|number| u32::try_from(number).ok())?;
             Some(Fence {
@@ -177,15 +188,15 @@ impl Workers {
                 claim: format!("{GROUP}-{number}"),
             })
         };
-        self.stale.extend(seen["shards"].as_array().context("shards")?.iter().filter(its).filter_map(fence));
-        self.workers[victim].frozen = Some(Instant::now());
+        self.stale.extend(seen["shards"].as_array().context("shards")?.iter().filter(is_held).filter_map(fence));
+        self.workers[victim].paused_at = Some(Instant::now());
         let identity = self.workers[victim].identity.clone();
-        self.over(&identity);
+        self.record_stop(&identity);
         Ok(())
     }
 
     /// Sends SIGTERM to a worker.
-    pub(super) fn end(&mut self) -> anyhow::Result<()> {
+    pub(super) fn terminate(&mut self) -> anyhow::Result<()> {
         self.stop(Signal::SIGTERM)
     }
 
@@ -194,11 +205,11 @@ impl Workers {
         self.stop(Signal::SIGKILL)
     }
 
-    fn stop(&mut self, how: Signal) -> anyhow::Result<()> {
+    fn stop(&mut self, sig: Signal) -> anyhow::Result<()> {
         let Some(victim) = self.victim() else { return Ok(()) };
         let mut worker = self.workers.remove(victim);
-        self.over(&worker.identity);
-        signal(&worker, how)?;
+        self.record_stop(&worker.identity);
+        signal(&worker, sig)?;
         worker.process.wait()?;
         Ok(())
     }
@@ -210,17 +221,20 @@ impl Workers {
     }
 
     /// Checks that each running worker has its share.
-    pub(super) fn even(&self) -> anyhow::Result<()> {
-        let seen = overview(self.first)?;
+    pub(super) fn check_balanced(&self) -> anyhow::Result<()> {
+        let seen = overview(self.first_port)?;
         let workers = seen["workers"].as_array().context("workers")?;
         ensure!(workers.len() == self.workers.len() + 1, "{workers:?}");
         let sum = |field: &str| workers.iter().filter_map(|worker| worker[field].as_u64()).sum::<u64>();
-        let all = sum("shards");
-        ensure!(all == seen["shards"].as_array().map_or(0, Vec::len) as u64, "some are free: {workers:?}");
+        let total_shards = sum("shards");
+        ensure!(
+            total_shards == seen["shards"].as_array().map_or(0, Vec::len) as u64,
+            "some shards are unassigned: {workers:?}"
+        );
         // Shards are balanced by weight, which is a shard's number of keys plus one.
         let load = |worker: &Value| Some(worker["shards"].as_u64()? + worker["keys"].as_u64()?);
         let min_load = workers.iter().filter_map(load).min().unwrap_or_default();
-        ensure!(min_load * workers.len() as u64 * 2 >= all + sum("keys"), "{workers:?}");
+        ensure!(min_load * workers.len() as u64 * 2 >= total_shards + sum("keys"), "{workers:?}");
         Ok(())
     }
 }
@@ -232,7 +246,7 @@ fn signal(worker: &Worker, signal: Signal) -> anyhow::Result<()> {
 impl Drop for Workers {
     fn drop(&mut self) {
         for process in self.workers.iter_mut().map(|worker| &mut worker.process).chain([&mut self.apiserver]) {
-            let _gone_already = process.kill();
+            let _already_exited = process.kill();
             let _ignored = process.wait();
         }
     }

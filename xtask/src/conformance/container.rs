@@ -15,7 +15,7 @@ pub(super) fn is_inside() -> bool {
 }
 
 /// Repeats this invocation in the container, which shares the checkout, the build and the cache.
-pub(super) fn run_again() -> anyhow::Result<()> {
+pub(super) fn reexec() -> anyhow::Result<()> {
     let mut container = command(paths::root().join("tests/conformance/container.sh"));
     container.args([paths::root(), paths::target(), paths::cache()]).arg("--");
     run(container.arg(env::current_exe()?).args(env::args_os().skip(1)).env(MARKER, "1"))

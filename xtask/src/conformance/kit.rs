@@ -19,7 +19,7 @@ use crate::{
 /// The timeout for the registry to start serving.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// What `build-images.sh` runs, with the Debian packages.
+/// The commands that `build-images.sh` runs, and the Debian packages that provide them.
 const IMAGE_TOOLS: &[(&str, &str)] =
     &[("debootstrap", "debootstrap"), ("make", "make"), ("gcc", "gcc"), ("bzip2", "bzip2"), ("python3", "python3")];
 
@@ -32,19 +32,19 @@ pub(crate) enum Images {
 
 /// The output of the build scripts in `tests/conformance`.
 pub(crate) struct Kit {
-    recipes: PathBuf,
+    scripts: PathBuf,
     directory: PathBuf,
 }
 
 impl Kit {
     /// The kit in the cache, which may not be built yet.
     pub(crate) fn in_cache() -> Self {
-        Self { recipes: paths::root().join("tests/conformance"), directory: paths::cache().join("conformance") }
+        Self { scripts: paths::root().join("tests/conformance"), directory: paths::cache().join("conformance") }
     }
 
     /// Builds e2e.test and ginkgo if they are missing.
     pub(crate) fn ensure_tests(&self) -> anyhow::Result<()> {
-        if ["e2e.test", "ginkgo"].iter().all(|name| self.program(name).is_file()) {
+        if ["e2e.test", "ginkgo"].iter().all(|name| self.binary(name).is_file()) {
             return Ok(());
         }
         self.build("build-tests.sh", &[], "the conformance tests")
@@ -60,7 +60,7 @@ impl Kit {
             return Ok(());
         }
         setup::require(cfg!(target_arch = "x86_64"), "the conformance images can be built only on x86-64")?;
-        setup::programs(IMAGE_TOOLS)?;
+        setup::binaries(IMAGE_TOOLS)?;
         self.build("build-images.sh", &[set], "the conformance images")
     }
 
@@ -69,33 +69,33 @@ impl Kit {
         println!("setup: building {output} into {}; this takes many minutes", self.directory.display());
         run(command("nice")
             .args(["-n", "10", "bash"])
-            .arg(self.recipes.join(script))
+            .arg(self.scripts.join(script))
             .arg(&self.directory)
             .args(arguments))
     }
 
     /// The path of one of its binaries.
-    pub(crate) fn program(&self, name: &str) -> PathBuf {
+    pub(crate) fn binary(&self, name: &str) -> PathBuf {
         self.directory.join("bin").join(name)
     }
 
     /// Serves the images at this address, on a free port.
     pub(crate) fn registry(&self, address: Ipv4Addr) -> anyhow::Result<Registry> {
-        let free = TcpListener::bind((address, 0)).with_context(|| address.to_string())?;
-        let at = free.local_addr()?;
-        drop(free);
-        let program = self.recipes.join("registry.py");
+        let listener = TcpListener::bind((address, 0)).with_context(|| address.to_string())?;
+        let addr = listener.local_addr()?;
+        drop(listener);
+        let script = self.scripts.join("registry.py");
         let mut registry = command("python3");
-        registry.arg(&program).arg(&self.directory).arg(address.to_string()).arg(at.port().to_string());
-        let process = registry.stdin(Stdio::null()).spawn().with_context(|| program.display().to_string())?;
-        let mut registry = Registry { process, url: format!("http://{at}") };
+        registry.arg(&script).arg(&self.directory).arg(address.to_string()).arg(addr.port().to_string());
+        let process = registry.stdin(Stdio::null()).spawn().with_context(|| script.display().to_string())?;
+        let mut registry = Registry { process, url: format!("http://{addr}") };
         let deadline = Instant::now() + STARTUP_TIMEOUT;
-        while TcpStream::connect(at).is_err() {
+        while TcpStream::connect(addr).is_err() {
             if let Some(status) = registry.process.try_wait()? {
-                bail!("{}: {status}", program.display());
+                bail!("{}: {status}", script.display());
             }
             if Instant::now() >= deadline {
-                bail!("{} is not ready after {} s", program.display(), STARTUP_TIMEOUT.as_secs());
+                bail!("{} is not ready after {} s", script.display(), STARTUP_TIMEOUT.as_secs());
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -111,7 +111,7 @@ pub(crate) struct Registry {
 
 impl Registry {
     /// Configures containerd, in its `hosts` directory, to pull the images of `host` from this registry.
-    pub(crate) fn stand_in_for(&self, host: &str, hosts: &Path) -> anyhow::Result<()> {
+    pub(crate) fn configure_mirror(&self, host: &str, hosts: &Path) -> anyhow::Result<()> {
         let directory = hosts.join(host);
         fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;
         let url = &self.url;
@@ -123,7 +123,7 @@ impl Registry {
 impl Drop for Registry {
     fn drop(&mut self) {
         // The process may have exited already.
-        let _gone = self.process.kill();
+        let _already_exited = self.process.kill();
         let _reaped = self.process.wait();
     }
 }

@@ -11,7 +11,7 @@ use anyhow::Context as _;
 use crate::paths;
 
 /// The maximum duration of a quick test on upstream Kubernetes, in seconds.
-const QUICK: f64 = 30.0;
+const MAX_QUICK_SECONDS: f64 = 30.0;
 
 /// A row of `tests/conformance/tests.tsv`.
 #[derive(Debug)]
@@ -37,19 +37,19 @@ impl Test {
         self.name.strip_prefix('[').and_then(|rest| rest.split_once(']')).map_or("", |(group, _)| group)
     }
 
-    pub(crate) fn needs(&self, what: &str) -> bool {
-        self.needs.iter().any(|need| need == what)
+    pub(crate) fn needs(&self, requirement: &str) -> bool {
+        self.needs.iter().any(|need| need == requirement)
     }
 
     /// Whether CI runs it: it needs only the API, can run in parallel, and takes seconds.
     pub(crate) fn is_quick(&self) -> bool {
-        self.needs.is_empty() && self.seconds <= QUICK && !self.name.contains("[Serial]")
+        self.needs.is_empty() && self.seconds <= MAX_QUICK_SECONDS && !self.name.contains("[Serial]")
     }
 
     /// The optional features that it needs.
     fn features(&self) -> Option<String> {
-        let missing: Vec<&str> = self.needs.iter().map(String::as_str).filter(|need| *need != "nodes").collect();
-        (!missing.is_empty()).then(|| missing.join(", "))
+        let features: Vec<&str> = self.needs.iter().map(String::as_str).filter(|need| *need != "nodes").collect();
+        (!features.is_empty()).then(|| features.join(", "))
     }
 }
 
@@ -57,12 +57,12 @@ impl Test {
 pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
     let file = paths::root().join("tests/conformance/tests.tsv");
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-    let line = |line: &str| Test::parse(line).with_context(|| format!("{}: {line}", file.display()));
-    text.lines().skip(1).map(line).collect()
+    let parse = |parse: &str| Test::parse(parse).with_context(|| format!("{}: {parse}", file.display()));
+    text.lines().skip(1).map(parse).collect()
 }
 
 /// The tests named in `tests/conformance/NAME.txt`.
-pub(crate) fn named(name: &str) -> anyhow::Result<Vec<Test>> {
+pub(crate) fn from_file(name: &str) -> anyhow::Result<Vec<Test>> {
     let file = paths::root().join(format!("tests/conformance/{name}.txt"));
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let test = |name: &str| Test { name: name.to_owned(), seconds: f64::INFINITY, needs: vec!["nodes".to_owned()] };
@@ -70,21 +70,21 @@ pub(crate) fn named(name: &str) -> anyhow::Result<Vec<Test>> {
 }
 
 /// Lists the tests that did not pass, and the pass count of each group.
-pub(crate) fn table(run: &[&Test], passed: &BTreeSet<String>) -> String {
+pub(crate) fn table(tests: &[&Test], passed: &BTreeSet<String>) -> String {
     let mut groups: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
     let mut text = String::new();
-    for test in run {
-        let (good, all) = groups.entry(test.group()).or_default();
-        *all += 1;
+    for test in tests {
+        let (pass_count, total) = groups.entry(test.group()).or_default();
+        *total += 1;
         if passed.contains(&test.name) {
-            *good += 1;
+            *pass_count += 1;
         } else {
-            let reason = test.features().map(|what| format!(" (needs {what})")).unwrap_or_default();
+            let reason = test.features().map(|features| format!(" (needs {features})")).unwrap_or_default();
             let _infallible = writeln!(text, "not passed{reason}: {}", test.name);
         }
     }
-    for (group, (good, all)) in groups {
-        let _infallible = writeln!(text, "{group:24} {good:4} of {all:3}");
+    for (group, (pass_count, total)) in groups {
+        let _infallible = writeln!(text, "{group:24} {pass_count:4} of {total:3}");
     }
     text
 }
@@ -94,17 +94,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_list_is_whole() {
+    fn the_list_is_complete() {
         let all = all().unwrap();
         assert_eq!(all.len(), 462, "conformance tests of Kubernetes 1.37.2");
         assert!(all.iter().all(|test| test.group().starts_with("sig-") && test.name.contains("[Conformance]")));
         let quick: Vec<&Test> = all.iter().filter(|test| test.is_quick()).collect();
-        assert!(named("sample").unwrap().iter().all(|sample| all.iter().any(|test| test.name == sample.name)));
+        assert!(from_file("sample").unwrap().iter().all(|sample| all.iter().any(|test| test.name == sample.name)));
         assert!(quick.len() > 100 && quick.iter().all(|test| test.features().is_none()), "{}", quick.len());
     }
 
     #[test]
-    fn what_is_left_is_told_with_its_reason() {
+    fn the_table_lists_failures_with_reasons() {
         let lines =
             ["2\tnodes,job\t[sig-apps] Job runs [Conformance]", "0.5\t-\t[sig-cli] Kubectl works [Conformance]"];
         let tests = lines.map(|line| Test::parse(line).unwrap());

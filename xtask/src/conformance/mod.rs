@@ -1,7 +1,7 @@
 //! Runs upstream's conformance tests against `trireme up`.
 //!
-//! `tests/conformance/tests.tsv` lists each test with its duration on Kubernetes and its requirements. `passed.ledger` is the
-//! pass list. The test binaries and images (the [`Kit`]) are built into the cache.
+//! `tests/conformance/tests.tsv` lists each test with its duration on Kubernetes and its requirements. `passed.ledger`
+//! is the pass list. The test binaries and images (the [`Kit`]) are built into the cache.
 
 mod container;
 mod kit;
@@ -60,24 +60,24 @@ pub(crate) struct Options {
 
 impl Options {
     /// The name of the chosen list and of its pass list; `None` for the conformance tests.
-    fn other_list(&self) -> Option<&'static str> {
+    fn list_name(&self) -> Option<&'static str> {
         self.extended.then_some("extended").or(self.netpol.then_some("netpol"))
     }
 
-    fn wants(&self, test: &Test) -> bool {
+    fn includes(&self, test: &Test) -> bool {
         (self.groups.is_empty() || self.groups.iter().any(|group| group == test.group()))
             && (!self.quick || test.is_quick())
             && (self.filter.is_empty() || self.filter.iter().any(|text| test.name.contains(text)))
     }
 
     fn coverage(&self) -> Coverage {
-        let is_whole = !self.quick && self.groups.is_empty() && self.filter.is_empty();
-        if is_whole { Coverage::Complete } else { Coverage::Partial }
+        let is_complete = !self.quick && self.groups.is_empty() && self.filter.is_empty();
+        if is_complete { Coverage::Complete } else { Coverage::Partial }
     }
 
     fn select<'a>(&self, all: &'a [Test]) -> anyhow::Result<Vec<&'a Test>> {
         let groups: BTreeSet<&str> = all.iter().map(Test::group).collect();
-        let selected: Vec<&Test> = all.iter().filter(|test| self.wants(test)).collect();
+        let selected: Vec<&Test> = all.iter().filter(|test| self.includes(test)).collect();
         if selected.is_empty() || self.groups.iter().any(|group| !groups.contains(group.as_str())) {
             bail!("no such tests; the groups are {}", groups.into_iter().collect::<Vec<_>>().join(", "));
         }
@@ -87,13 +87,13 @@ impl Options {
 
 /// `cargo xtask conformance`.
 pub(crate) fn run(options: &Options) -> anyhow::Result<()> {
-    let all = options.other_list().map_or_else(list::all, list::named)?;
+    let all = options.list_name().map_or_else(list::all, list::from_file)?;
     let tests = options.select(&all)?;
     if !container::is_inside() {
         if need_nodes(&tests) { prepare_nodes(Images::All) } else { prepare_quick() }?;
         test::build_tests()?;
         if options.extended {
-            return container::run_again();
+            return container::reexec();
         }
     }
     netns::isolated(|| execute(&tests, options))
@@ -114,7 +114,7 @@ pub(crate) fn prepare_sample() -> anyhow::Result<()> {
 
 /// Runs the tests of `sample.txt`: a few of each SIG, all of which start Pods.
 pub(crate) fn run_sample() -> anyhow::Result<()> {
-    let tests = list::named("sample")?;
+    let tests = list::from_file("sample")?;
     let filter = tests.iter().map(|test| test.name.clone()).collect();
     let options = Options { filter, processes: DEFAULT_PROCESSES, ..Options::default() };
     netns::isolated(|| execute(&options.select(&tests)?, &options))
@@ -146,9 +146,9 @@ fn execute(tests: &[&Test], options: &Options) -> anyhow::Result<()> {
     let _registry = nodes.map(|nodes| nodes.serve(&cluster)).transpose()?;
     let suite = Suite { kit, kubeconfig: cluster.kubeconfig(), output: paths::target().join("conformance") };
 
-    let passed = suite.run(options.other_list().unwrap_or("tests"), tests, options.processes)?;
+    let passed = suite.run(options.list_name().unwrap_or("tests"), tests, options.processes)?;
     print!("{}", list::table(tests, &passed));
     let results = tests.iter().map(|test| (test.name.clone(), passed.contains(&test.name))).collect();
-    let list = paths::root().join(format!("tests/conformance/{}.ledger", options.other_list().unwrap_or("passed")));
+    let list = paths::root().join(format!("tests/conformance/{}.ledger", options.list_name().unwrap_or("passed")));
     pass_list::check(&list, &results, options.coverage(), options.update)
 }

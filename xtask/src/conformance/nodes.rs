@@ -17,7 +17,7 @@ pub(crate) struct Nodes<'a> {
 }
 
 /// Keeps the registry and its configuration alive while the tests run.
-pub(crate) struct Served {
+pub(crate) struct RegistryGuard {
     _registry: Registry,
     _hosts: tempfile::TempDir,
 }
@@ -37,18 +37,18 @@ impl<'a> Nodes<'a> {
     }
 
     /// Serves the images to the cluster's nodes. The host's address on their network is known only after startup.
-    pub(crate) fn serve(self, cluster: &Cluster) -> anyhow::Result<Served> {
-        let registry = self.kit.registry(host(&cluster.state().join("instance.json"))?)?;
-        registry.stand_in_for("registry.k8s.io", self.hosts.path())?;
-        Ok(Served { _registry: registry, _hosts: self.hosts })
+    pub(crate) fn serve(self, cluster: &Cluster) -> anyhow::Result<RegistryGuard> {
+        let registry = self.kit.registry(host_address(&cluster.state().join("instance.json"))?)?;
+        registry.configure_mirror("registry.k8s.io", self.hosts.path())?;
+        Ok(RegistryGuard { _registry: registry, _hosts: self.hosts })
     }
 }
 
 /// The host's address on an instance's node network.
-fn host(instance: &Path) -> anyhow::Result<Ipv4Addr> {
+fn host_address(instance: &Path) -> anyhow::Result<Ipv4Addr> {
     let text = std::fs::read_to_string(instance).with_context(|| instance.display().to_string())?;
     let instance: serde_json::Value = serde_json::from_str(&text)?;
     let octet = |n: usize| instance["network"][n].as_u64().and_then(|octet| u8::try_from(octet).ok());
-    let [Some(a), Some(b), Some(c)] = [0, 1, 2].map(octet) else { bail!("instance.json names no network") };
+    let [Some(a), Some(b), Some(c)] = [0, 1, 2].map(octet) else { bail!("instance.json has no network") };
     Ok(Ipv4Addr::new(a, b, c, 1))
 }

@@ -15,7 +15,7 @@ use super::{kit::Kit, list::Test, nodes};
 use crate::{paths, run::command};
 
 /// How much of a failure's message is shown.
-const SHOWN: usize = 300;
+const MAX_MESSAGE_CHARS: usize = 300;
 
 /// The test binaries and the cluster that they run against.
 pub(crate) struct Suite<'a> {
@@ -45,10 +45,10 @@ impl Suite<'_> {
         let names: Vec<String> = tests.iter().map(|test| regex_escape(&test.name)).collect();
         println!("conformance: {} tests; log: {}", tests.len(), directory.join("log").display());
 
-        let mut ginkgo = command(self.kit.program("ginkgo"));
+        let mut ginkgo = command(self.kit.binary("ginkgo"));
         ginkgo.args(["--no-color", "--timeout=3h", "--json-report=report.json"]);
         ginkgo.arg(format!("--procs={processes}")).arg(format!("--focus=({})$", names.join("|")));
-        ginkgo.arg("--output-dir").arg(&directory).arg(self.kit.program("e2e.test")).arg("--");
+        ginkgo.arg("--output-dir").arg(&directory).arg(self.kit.binary("e2e.test")).arg("--");
         ginkgo.arg("--provider=skeleton").arg(format!("--kubeconfig={}", self.kubeconfig.display()));
         // One test copies this file into a Pod, so it must not be a link.
         let kubectl = paths::tool("kubectl").canonicalize().context("kubectl")?;
@@ -93,7 +93,7 @@ fn results(report: &Value) -> Vec<(String, Result<(), String>)> {
             Some(state) => {
                 let message = text(&spec["Failure"]["Message"]);
                 let message: String =
-                    message.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(SHOWN).collect();
+                    message.split_whitespace().collect::<Vec<_>>().join(" ").chars().take(MAX_MESSAGE_CHARS).collect();
                 results.push((name, Err(format!("{state}: {message}"))));
             }
         }
@@ -109,7 +109,7 @@ mod tests {
 
     /// The format is that of ginkgo v2's `types.Report` and `types.SpecReport`.
     #[test]
-    fn a_report_is_read() {
+    fn parses_a_report() {
         let spec = |kind: &str, leaf: &str, state: &str| {
             json!({
                 "ContainerHierarchyTexts": ["[sig-cli] Kubectl", "client"], "LeafNodeType": kind, "LeafNodeText": leaf,

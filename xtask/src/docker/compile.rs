@@ -18,22 +18,22 @@ pub(crate) fn run() -> anyhow::Result<()> {
     setup::docker()?;
     let engine = build_engine()?;
     let docker = || engine.docker();
-    images::base(&docker)?;
-    toolchain(&engine, "golang", &output(command("go").args(["env", "GOROOT"]))?)?;
-    toolchain(&engine, "rust", &output(command("rustc").arg("--print=sysroot"))?)?;
+    images::build_base(&docker)?;
+    build_toolchain_image(&engine, "golang", &output(command("go").args(["env", "GOROOT"]))?)?;
+    build_toolchain_image(&engine, "rust", &output(command("rustc").arg("--print=sysroot"))?)?;
     execute(images::build(&docker, "Dockerfile", "node", IMAGE).arg("--progress=plain").arg(paths::root()))?;
 
     let script =
         "trireme --version; trireme image export /tmp; containerd --version; containerd-shim-runc-v2 -v; ctr --version
         crictl --version; for service in /usr/local/bin/trireme-*; do $service --help >/dev/null; done";
-    let printed = output(docker().args(["run", "--rm", "--network=none", "--entrypoint=sh", IMAGE, "-ec", script]))?;
-    print!("{printed}");
-    ensure!(printed.starts_with(concat!("trireme ", env!("CARGO_PKG_VERSION"))), "the image has another version");
+    let stdout = output(docker().args(["run", "--rm", "--network=none", "--entrypoint=sh", IMAGE, "-ec", script]))?;
+    print!("{stdout}");
+    ensure!(stdout.starts_with(concat!("trireme ", env!("CARGO_PKG_VERSION"))), "the image has the wrong version");
     Ok(())
 }
 
 /// Builds the stand-in for an official toolchain image from the local installation at `root`.
-fn toolchain(engine: &Engine, repository: &str, root: &str) -> anyhow::Result<()> {
+fn build_toolchain_image(engine: &Engine, repository: &str, root: &str) -> anyhow::Result<()> {
     let context = tempfile::tempdir()?;
     execute(command("cp").args(["--recursive", "--dereference", root.trim()]).arg(context.path().join("toolchain")))?;
     let bundle = "/etc/ssl/certs/ca-certificates.crt";

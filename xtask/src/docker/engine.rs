@@ -26,9 +26,9 @@ const SYS_RESOURCE: u64 = 1 << 24;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Network {
     /// Only the host's network, for image builds, which install packages.
-    Machine,
+    Host,
     /// An isolated network with no route out. Its containers reach nothing else and leave no rules behind.
-    Own,
+    Isolated,
 }
 
 /// A running Docker Engine. It stops when dropped.
@@ -39,7 +39,7 @@ pub(crate) struct Engine {
 }
 
 /// The docker CLI of the Debian package. Others may lack the image builder.
-pub(crate) fn program() -> &'static str {
+pub(crate) fn docker_cli() -> &'static str {
     if Path::new("/usr/bin/docker").exists() { "/usr/bin/docker" } else { "docker" }
 }
 
@@ -50,26 +50,24 @@ impl Engine {
     /// It does not start serving in time. The error includes the end of its log.
     pub(crate) fn start(network: Network) -> anyhow::Result<Self> {
         let directory = tempfile::tempdir()?;
-        let at = |name: &str| directory.path().join(name);
-        let plugins = at("config/cli-plugins");
+        let path = |name: &str| directory.path().join(name);
+        let plugins = path("config/cli-plugins");
         fs::create_dir_all(&plugins)?;
         symlink(tools::COMPOSE.path(), plugins.join("docker-compose"))?;
-        let log = fs::File::create(at("log"))?;
+        let log = fs::File::create(path("log"))?;
         let mut command = command("unshare");
         command.args(["--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]);
-        let own =
+        let isolated_args =
             ["--net", "--", "docker-init", "--", "sh", "-c", "ip link set lo up && exec dockerd \"$@\"", "dockerd"];
         match network {
-            Network::Own => command.args(own),
-            Network::Machine => {
-                command.args(["--", "docker-init", "--", "dockerd", "--bridge=none", "--iptables=false"])
-            }
+            Network::Isolated => command.args(isolated_args),
+            Network::Host => command.args(["--", "docker-init", "--", "dockerd", "--bridge=none", "--iptables=false"]),
         };
         command
             .arg(format!("--host={}", address(directory.path())))
             .arg(format!("--data-root={}", paths::cache().join("docker").display()))
-            .arg(format!("--exec-root={}", at("exec").display()))
-            .arg(format!("--pidfile={}", at("pid").display()))
+            .arg(format!("--exec-root={}", path("exec").display()))
+            .arg(format!("--pidfile={}", path("pid").display()))
             .env("PATH", search_path(directory.path())?)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
@@ -80,8 +78,8 @@ impl Engine {
         while !engine.docker().arg("version").output().is_ok_and(|output| output.status.success()) {
             if engine.process.try_wait()?.is_some() || Instant::now() >= deadline {
                 let log = fs::read_to_string(engine.directory.path().join("log")).unwrap_or_default();
-                let end = log.lines().rev().take(8).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>();
-                bail!("the Docker Engine did not become ready:\n{}", end.join("\n"));
+                let tail = log.lines().rev().take(8).collect::<Vec<_>>().into_iter().rev().collect::<Vec<_>>();
+                bail!("the Docker Engine did not become ready:\n{}", tail.join("\n"));
             }
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -91,21 +89,21 @@ impl Engine {
     /// A command in the engine's namespaces, where it can reach published ports and see the containers' processes.
     pub(crate) fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut inside = match self.network {
-            Network::Machine => command(program),
-            Network::Own => {
+            Network::Host => command(program),
+            Network::Isolated => {
                 let mut inside = command("nsenter");
-                inside.args(["--target", &self.first(), "--mount", "--pid", "--net"]);
+                inside.args(["--target", &self.init_pid(), "--mount", "--pid", "--net"]);
                 inside.arg(format!("--wdns={}", paths::root().display())).arg("--").arg(program);
                 inside
             }
         };
         inside.env("DOCKER_HOST", address(self.directory.path()));
-        inside.env("DOCKER_CONFIG", self.directory.path().join("config")).env("DOCKER", self::program());
+        inside.env("DOCKER_CONFIG", self.directory.path().join("config")).env("DOCKER", self::docker_cli());
         inside
     }
 
     /// The init process of the engine's PID namespace. All other processes exit with it.
-    fn first(&self) -> String {
+    fn init_pid(&self) -> String {
         let id = self.process.id();
         let children = fs::read_to_string(format!("/proc/{id}/task/{id}/children")).unwrap_or_default();
         children.split_whitespace().next().unwrap_or_default().to_owned()
@@ -113,14 +111,14 @@ impl Engine {
 
     /// `docker` for this engine.
     pub(crate) fn docker(&self) -> Command {
-        self.command(program())
+        self.command(docker_cli())
     }
 
     /// Removes the containers, networks and volumes that killed runs left behind.
     pub(crate) fn clear(&self) -> anyhow::Result<()> {
-        let left = output(self.docker().args(["ps", "--all", "--quiet"]))?;
-        if !left.trim().is_empty() {
-            execute(self.docker().args(["rm", "--force", "--volumes"]).args(left.lines()).stdout(Stdio::null()))?;
+        let containers = output(self.docker().args(["ps", "--all", "--quiet"]))?;
+        if !containers.trim().is_empty() {
+            execute(self.docker().args(["rm", "--force", "--volumes"]).args(containers.lines()).stdout(Stdio::null()))?;
         }
         execute(self.docker().args(["network", "prune", "--force"]).stdout(Stdio::null()))?;
         // Not `prune`, which skips named volumes since Docker 23.
@@ -134,9 +132,9 @@ impl Engine {
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        let signalled = Command::new("kill").arg(self.first()).status();
-        let deadline = Instant::now()
-            + if signalled.is_ok_and(|signalled| signalled.success()) { TIMEOUT } else { Duration::ZERO };
+        let status = Command::new("kill").arg(self.init_pid()).status();
+        let deadline =
+            Instant::now() + if status.is_ok_and(|status| status.success()) { TIMEOUT } else { Duration::ZERO };
         while matches!(self.process.try_wait(), Ok(None)) {
             if Instant::now() >= deadline {
                 // A failure cannot be handled here.
@@ -157,7 +155,7 @@ fn address(directory: &Path) -> String {
 /// wrapper that does not raise them.
 fn search_path(directory: &Path) -> anyhow::Result<String> {
     let mut directories = vec![std::env::var("PATH").unwrap_or_default(), "/usr/sbin:/sbin".to_owned()];
-    if !may_raise_limits()? {
+    if !can_raise_limits()? {
         let bin_dir = directory.join("bin");
         fs::create_dir(&bin_dir)?;
         let runc: PathBuf = bin_dir.join("runc");
@@ -168,7 +166,7 @@ fn search_path(directory: &Path) -> anyhow::Result<String> {
     Ok(directories.join(":"))
 }
 
-fn may_raise_limits() -> anyhow::Result<bool> {
+fn can_raise_limits() -> anyhow::Result<bool> {
     let status = fs::read_to_string("/proc/self/status").context("/proc/self/status")?;
     let set = status
         .lines()

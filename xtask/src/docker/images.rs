@@ -6,7 +6,7 @@ use std::{collections::BTreeSet, fs, os::unix::fs::PermissionsExt as _, path::Pa
 use anyhow::{Context as _, bail};
 use serde_json::Value;
 
-use super::{Engine, program};
+use super::{Engine, docker_cli};
 use crate::{
     build, paths,
     run::{command, output, run as execute},
@@ -21,9 +21,9 @@ const STAND_INS: &[(&str, &str)] =
     &[("haproxy", "haproxy"), ("jaegertracing/jaeger", "jaeger"), ("nats", "nats"), ("postgres", "postgres")];
 
 /// Builds the images in a private engine.
-pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
+pub(crate) fn build_for_tests(engine: &Engine) -> anyhow::Result<()> {
     let docker = || engine.docker();
-    all(&docker)?;
+    build_all(&docker)?;
     for target in ["registry", "nginx"] {
         let (image, context) = (format!("trireme.test/{target}:1"), paths::root().join("tests/compose"));
         build_quietly(&docker, "tests/compose/Dockerfile", target, &image, &context)?;
@@ -36,31 +36,31 @@ pub(crate) fn make(engine: &Engine) -> anyhow::Result<()> {
 }
 
 /// Builds the images in the engine that the docker CLI connects to.
-pub(crate) fn make_for_user() -> anyhow::Result<()> {
-    if !command(program()).arg("version").output().is_ok_and(|output| output.status.success()) {
+pub(crate) fn build_for_user() -> anyhow::Result<()> {
+    if !command(docker_cli()).arg("version").output().is_ok_and(|output| output.status.success()) {
         bail!("no Docker Engine is reachable: start one, or run a private one with: cargo xtask engine bash");
     }
-    all(&|| command(program()))
+    build_all(&|| command(docker_cli()))
 }
 
-fn all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
+fn build_all(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     let context = paths::target().join("compose");
     stage(&context)?;
-    base(docker)?;
+    build_base(docker)?;
     build_quietly(docker, STAND_IN_FILE, "kubectl", &dockerfile_base("kubectl")?, &context)?;
     let file = paths::root().join("docker-compose.yml");
     let config = output(docker().args(["compose", "--file"]).arg(&file).args(["config", "--format=json"]))?;
     let config: Value = serde_json::from_str(&config).context("docker compose config")?;
     let services = config["services"].as_object().context("no services")?;
     let mut built = BTreeSet::new();
-    for (service, its) in services {
-        let image = its["image"].as_str().with_context(|| format!("{service} has no image"))?;
+    for (service, spec) in services {
+        let image = spec["image"].as_str().with_context(|| format!("{service} has no image"))?;
         if !built.insert(image) {
             continue;
         }
         // Only one of the services that share an image builds it.
         let mut sharing = services.values().filter(|other| other["image"] == image);
-        let (dockerfile, target) = match sharing.find_map(|one| one["build"]["target"].as_str()) {
+        let (dockerfile, target) = match sharing.find_map(|other| other["build"]["target"].as_str()) {
             Some(target) => ("Dockerfile", target),
             None => (STAND_IN_FILE, stand_in(image)?),
         };
@@ -107,17 +107,17 @@ fn stand_in(image: &str) -> anyhow::Result<&'static str> {
 /// Fills the build context with the binaries that are already built.
 fn stage(context: &Path) -> anyhow::Result<()> {
     let bin = context.join("bin");
-    let _absent = fs::remove_dir_all(context);
+    let _not_found = fs::remove_dir_all(context);
     fs::create_dir_all(&bin).with_context(|| bin.display().to_string())?;
-    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TESTED.directory().join("trireme")))?;
+    execute(command("strip").arg("-o").arg(bin.join("trireme")).arg(build::TEST_PROFILE.directory().join("trireme")))?;
     fs::copy(paths::root().join("images/stand-ins/postgres.sh"), context.join("postgres.sh"))?;
     let kubectl = output(command("sh").args(["-c", "command -v kubectl"]))?;
-    let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoProgram::path);
+    let tools = tools::CONTAINERD.iter().chain([&tools::CRICTL, &tools::JAEGER]).map(tools::GoBinary::path);
     execute(command("cp").arg("--preserve=timestamps").args(tools).arg(kubectl.trim()).arg(&bin))
 }
 
 /// Builds the Debian base image from Debian's packages.
-pub(super) fn base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
+pub(super) fn build_base(docker: &dyn Fn() -> Command) -> anyhow::Result<()> {
     if docker().args(["image", "inspect", BASE]).output()?.status.success() {
         return Ok(());
     }

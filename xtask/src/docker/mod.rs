@@ -7,36 +7,36 @@ pub(crate) mod compile;
 mod engine;
 mod images;
 
-pub(crate) use engine::{Engine, Network, program};
+pub(crate) use engine::{Engine, Network, docker_cli};
 
 use crate::{build, run::run, setup, tools::Tool};
 
 /// Runs a command against a private engine that has the images.
-pub(crate) fn beside_engine(arguments: &[String]) -> anyhow::Result<()> {
+pub(crate) fn run_with_engine(arguments: &[String]) -> anyhow::Result<()> {
     prepare()?;
     let engine = with_images()?;
-    let Some((first, arguments)) = arguments.split_first() else { return Ok(()) };
-    let first = if first == "docker" { program() } else { first };
-    run(engine.command(first).args(arguments))
+    let Some((program, arguments)) = arguments.split_first() else { return Ok(()) };
+    let program = if program == "docker" { docker_cli() } else { program };
+    run(engine.command(program).args(arguments))
 }
 
 /// Builds the images in the user's engine.
-pub(crate) fn user_images() -> anyhow::Result<()> {
+pub(crate) fn build_user_images() -> anyhow::Result<()> {
     prepare()?;
-    images::make_for_user()
+    images::build_for_user()
 }
 
 /// An engine that has the images and no containers. The images' contents must already be built.
 pub(crate) fn with_images() -> anyhow::Result<Engine> {
-    images::make(&build_engine()?)?;
-    Engine::start(Network::Own)
+    images::build_for_tests(&build_engine()?)?;
+    Engine::start(Network::Isolated)
 }
 
-/// An engine on the machine's network, for building images.
+/// An engine on the host network, for building images.
 fn build_engine() -> anyhow::Result<Engine> {
     // An earlier run's containers restart with the engine, so they are removed where they have no route out.
-    Engine::start(Network::Own)?.clear()?;
-    Engine::start(Network::Machine)
+    Engine::start(Network::Isolated)?.clear()?;
+    Engine::start(Network::Host)
 }
 
 /// Installs and builds the contents of the images.
@@ -44,5 +44,5 @@ fn prepare() -> anyhow::Result<()> {
     setup::run()?;
     setup::docker()?;
     Tool::KUBECTL.ensure()?;
-    build::services(build::TESTED)
+    build::services(build::TEST_PROFILE)
 }

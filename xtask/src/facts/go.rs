@@ -51,7 +51,7 @@ pub(super) struct Markers(Vec<String>);
 /// A package whose files were read.
 #[derive(Debug, Default)]
 pub(super) struct Package {
-    /// Its name, as `v1`.
+    /// Its name, such as `v1`.
     pub(super) name: String,
     pub(super) types: HashMap<String, Rc<Decl>>,
     order: Vec<String>,
@@ -62,25 +62,25 @@ pub(super) struct Package {
 /// The packages read so far.
 pub(super) struct Packages<'a> {
     source: &'a Modules,
-    read: HashMap<String, Rc<Package>>,
+    cache: HashMap<String, Rc<Package>>,
 }
 
 impl<'a> Packages<'a> {
     pub(super) fn new(source: &'a Modules) -> Self {
-        Self { source, read: HashMap::new() }
+        Self { source, cache: HashMap::new() }
     }
 
     pub(super) fn package(&mut self, path: &str) -> Result<Rc<Package>> {
-        if let Some(package) = self.read.get(path) {
+        if let Some(package) = self.cache.get(path) {
             return Ok(package.clone());
         }
         let mut package = Package::default();
         for file in self.source.files(path)? {
             let text = std::fs::read_to_string(&file)?;
-            File::new(path, &text).read(&mut package)?;
+            File::new(path, &text).parse(&mut package)?;
         }
         let package = Rc::new(package);
-        self.read.insert(path.to_owned(), package.clone());
+        self.cache.insert(path.to_owned(), package.clone());
         Ok(package)
     }
 
@@ -88,7 +88,7 @@ impl<'a> Packages<'a> {
     pub(super) fn decl(&mut self, path: &str, name: &str) -> Result<Rc<Decl>> {
         match self.package(path)?.types.get(name) {
             Some(decl) => Ok(decl.clone()),
-            None => bail!("{path} declares no {name}"),
+            None => bail!("{path} does not declare {name}"),
         }
     }
 
@@ -165,7 +165,7 @@ impl<'a> File<'a> {
         file
     }
 
-    fn read(&self, package: &mut Package) -> Result<()> {
+    fn parse(&self, package: &mut Package) -> Result<()> {
         let mut comment: Vec<&str> = Vec::new();
         let mut at = 0;
         let mut last_const_type = String::new();
@@ -194,7 +194,7 @@ impl<'a> File<'a> {
             {
                 let markers = Markers::parse(&comment);
                 comment.clear();
-                at = self.declare(line.trim_start_matches("type "), at, markers, package)?;
+                at = self.parse_decl(line.trim_start_matches("type "), at, markers, package)?;
             } else if raw.starts_with("const ") || group == "const" {
                 self.constant(line.trim_start_matches("const "), &mut last_const_type, package);
                 comment.clear();
@@ -206,7 +206,7 @@ impl<'a> File<'a> {
     }
 
     /// Parses a declaration, given its first line. Returns the index at which parsing continues.
-    fn declare(&self, line: &str, mut at: usize, markers: Markers, package: &mut Package) -> Result<usize> {
+    fn parse_decl(&self, line: &str, mut at: usize, markers: Markers, package: &mut Package) -> Result<usize> {
         let Some((name, rest)) = line.split_once(' ') else { return Ok(at) };
         if name.contains('[') || rest.starts_with("interface") || rest.starts_with("func") {
             return Ok(at);
@@ -248,10 +248,10 @@ impl<'a> File<'a> {
             Some((code, rest)) => (code.trim(), rest.split('`').next().unwrap_or_default()),
             None => (line.split(" //").next().unwrap_or(line).trim(), ""),
         };
-        let mut words = code.split_whitespace();
-        let (Some(first), second) = (words.next(), words.next()) else { return Ok(None) };
+        let mut tokens = code.split_whitespace();
+        let (Some(first), second) = (tokens.next(), tokens.next()) else { return Ok(None) };
         let (name, ty, embedded) = match second {
-            Some(ty) => (first.to_owned(), ty.to_owned() + &words.collect::<String>(), false),
+            Some(ty) => (first.to_owned(), ty.to_owned() + &tokens.collect::<String>(), false),
             None => (first.rsplit(['.', '*']).next().unwrap_or(first).to_owned(), first.to_owned(), true),
         };
         if !name.starts_with(|c: char| c.is_ascii_uppercase()) {
@@ -263,9 +263,9 @@ impl<'a> File<'a> {
     fn constant(&self, line: &str, last_type: &mut String, package: &mut Package) {
         let line = line.split(" //").next().unwrap_or(line);
         let Some((left, value)) = line.split_once('=') else { return };
-        let mut words = left.split_whitespace();
-        let Some(name) = words.next() else { return };
-        *last_type = words.next().unwrap_or_default().to_owned();
+        let mut tokens = left.split_whitespace();
+        let Some(name) = tokens.next() else { return };
+        *last_type = tokens.next().unwrap_or_default().to_owned();
         let value = value.trim();
         // `Type("value")` also gives a constant its type.
         let (ty, value) = match value.split_once('(') {
@@ -284,11 +284,11 @@ impl<'a> File<'a> {
             return Ok(Expr::List(Box::new(self.expr(rest)?)));
         }
         if let Some(rest) = text.strip_prefix("map[") {
-            let Some((key, value)) = rest.split_once(']') else { bail!("no map: {text}") };
+            let Some((key, value)) = rest.split_once(']') else { bail!("invalid map type: {text}") };
             return Ok(Expr::Map(Box::new(self.expr(key)?), Box::new(self.expr(value)?)));
         }
         if let Some((alias, name)) = text.split_once('.') {
-            let Some(path) = self.imports.get(alias) else { bail!("{}: no import {alias}", self.package) };
+            let Some(path) = self.imports.get(alias) else { bail!("{}: unknown import {alias}", self.package) };
             return Ok(Expr::Named(path.clone(), name.to_owned()));
         }
         Ok(match text {
@@ -305,9 +305,9 @@ fn without_block_comments(text: &str) -> Vec<&str> {
     text.lines()
         .map(|line| {
             let opens = line.trim_start().starts_with("/*");
-            let hidden = inside || opens;
-            inside = hidden && !line.contains("*/");
-            if hidden { "" } else { line }
+            let is_comment = inside || opens;
+            inside = is_comment && !line.contains("*/");
+            if is_comment { "" } else { line }
         })
         .collect()
 }

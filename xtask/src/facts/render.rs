@@ -14,7 +14,7 @@ pub(super) struct Table {
 }
 
 /// How a type is encoded by Go and written in the table.
-struct Shaped {
+struct RenderedType {
     /// The type in the table's notation.
     text: String,
     kind: Kind,
@@ -32,7 +32,7 @@ enum Kind {
 }
 
 /// Types with custom encodings, and their names in the table.
-const SPECIAL: [(&str, &str, &str, Kind); 12] = [
+const SPECIAL_TYPES: [(&str, &str, &str, Kind); 12] = [
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "Time", "time", Kind::NullStruct),
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "MicroTime", "microtime", Kind::NullStruct),
     ("k8s.io/apimachinery/pkg/apis/meta/v1", "Duration", "duration", Kind::Quantity),
@@ -66,9 +66,9 @@ const JSON_SCHEMA: &str = "k8s.io/apiextensions-apiserver/pkg/apis/apiextensions
 impl Table {
     /// Adds a struct and everything it refers to. Returns its name in the table.
     pub(super) fn add(&mut self, packages: &mut Packages<'_>, path: &str, name: &str) -> Result<String> {
-        let key = published(path, name);
-        if let Some(known) = self.types.keys().find(|k| k.split(' ').next() == Some(key.as_str())) {
-            return Ok(known.split(' ').next().unwrap_or_default().to_owned());
+        let key = published_name(path, name);
+        if let Some(existing) = self.types.keys().find(|k| k.split(' ').next() == Some(key.as_str())) {
+            return Ok(existing.split(' ').next().unwrap_or_default().to_owned());
         }
         let package = packages.package(path)?;
         let decl = packages.decl(path, name)?;
@@ -78,7 +78,7 @@ impl Table {
             } else {
                 ""
             };
-        let head = format!("{key} {}.{name}{atomic}{}", package.name, union(&decl));
+        let head = format!("{key} {}.{name}{atomic}{}", package.name, union_suffix(&decl));
         // Insert the type before its fields, since it may refer to itself.
         self.types.insert(head.clone(), String::new());
         let mut lines = String::new();
@@ -94,7 +94,7 @@ impl Table {
         embedded_in: &str,
         lines: &mut String,
     ) -> Result<()> {
-        let Body::Struct(members) = &decl.body else { bail!("{} is no struct", decl.name) };
+        let Body::Struct(members) = &decl.body else { bail!("{} is not a struct", decl.name) };
         for member in members {
             let json = member.tags.get("json").map(String::as_str).unwrap_or_default();
             let mut parts = json.split(',');
@@ -104,15 +104,17 @@ impl Table {
                 continue;
             }
             if member.embedded && name.is_empty() {
-                let Expr::Named(path, ty) = strip_pointer(&member.ty) else { bail!("{}: odd embedding", decl.name) };
+                let Expr::Named(path, ty) = strip_pointer(&member.ty) else {
+                    bail!("{}: unsupported embedded type", decl.name)
+                };
                 let inner = packages.decl(path, ty)?;
-                // In protobuf it is a nested message, unless it has no number: TypeMeta is carried in the envelope.
-                let within = match number(member) {
+                // In protobuf it is a nested message, unless it has no number: TypeMeta is in the envelope.
+                let embedding = match number(member) {
                     "0" => "-".to_owned(),
                     number if embedded_in.is_empty() => format!("{}#{number}", member.name),
                     number => format!("{embedded_in}.{}#{number}", member.name),
                 };
-                self.members(packages, &inner, &within, lines)?;
+                self.members(packages, &inner, &embedding, lines)?;
                 continue;
             }
             let name = if name.is_empty() { member.name.as_str() } else { name };
@@ -131,9 +133,9 @@ impl Table {
         lines: &mut String,
     ) -> Result<()> {
         let pointer = matches!(member.ty, Expr::Pointer(_));
-        let shaped = self.expr(packages, strip_pointer(&member.ty))?;
+        let rendered = self.expr(packages, strip_pointer(&member.ty))?;
         let omit = flags.contains(&"omitempty");
-        let presence = match (pointer, shaped.kind) {
+        let presence = match (pointer, rendered.kind) {
             (true, _) if omit => "nil",
             (false, _) if flags.contains(&"omitzero") => "zero",
             (true, _) | (false, Kind::NullStruct) => "null",
@@ -147,7 +149,7 @@ impl Table {
             _ if wrapped => "1",
             _ => number(member),
         };
-        write!(lines, "\n {name} {number} {presence} {}", shaped.text)?;
+        write!(lines, "\n {name} {number} {presence} {}", rendered.text)?;
 
         let markers = &member.markers;
         let optional = match (markers.get("optional").is_some(), markers.get("required").is_some()) {
@@ -160,8 +162,8 @@ impl Table {
         }
         let marker = |name: &str| markers.get(name).or_else(|| markers.get(&format!("k8s:{name}")));
         // The field's marker takes precedence over its type's.
-        if let Some(owned @ ("atomic" | "granular")) = markers.get("mapType").or_else(|| markers.get("structType")) {
-            write!(lines, " {owned}")?;
+        if let Some(map_type @ ("atomic" | "granular")) = markers.get("mapType").or_else(|| markers.get("structType")) {
+            write!(lines, " {map_type}")?;
         }
         match marker("listType") {
             Some("set") => lines.push_str(" set"),
@@ -219,61 +221,63 @@ impl Table {
         }
     }
 
-    fn expr(&mut self, packages: &mut Packages<'_>, expr: &Expr) -> Result<Shaped> {
+    fn expr(&mut self, packages: &mut Packages<'_>, expr: &Expr) -> Result<RenderedType> {
         Ok(match expr {
-            Expr::Basic(name) => Shaped { text: basic(name)?.to_owned(), kind: Kind::Scalar },
+            Expr::Basic(name) => RenderedType { text: basic(name)?.to_owned(), kind: Kind::Scalar },
             Expr::Pointer(inner) => self.expr(packages, inner)?,
             Expr::List(item) if **item == Expr::Basic("byte".to_owned()) => {
-                Shaped { text: "bytes".to_owned(), kind: Kind::Nilable }
+                RenderedType { text: "bytes".to_owned(), kind: Kind::Nilable }
             }
-            Expr::List(item) => Shaped { text: format!("[]{}", self.expr(packages, item)?.text), kind: Kind::Nilable },
+            Expr::List(item) => {
+                RenderedType { text: format!("[]{}", self.expr(packages, item)?.text), kind: Kind::Nilable }
+            }
             Expr::Map(key, value) => {
                 let value = self.expr(packages, value)?.text;
-                let go = self.go_map_key(packages, key)?;
-                Shaped { text: format!("{go}{{}}{value}"), kind: Kind::Nilable }
+                let key_prefix = self.go_map_key(packages, key)?;
+                RenderedType { text: format!("{key_prefix}{{}}{value}"), kind: Kind::Nilable }
             }
             Expr::Named(path, name) => {
-                if let Some((.., text, kind)) = SPECIAL.iter().find(|(p, n, ..)| p == path && n == name) {
+                if let Some((.., text, kind)) = SPECIAL_TYPES.iter().find(|(p, n, ..)| p == path && n == name) {
                     if text.contains("JSONSchemaProps") {
                         self.add(packages, JSON_SCHEMA, "JSONSchemaProps")?;
                     }
-                    return Ok(Shaped { text: (*text).to_owned(), kind: *kind });
+                    return Ok(RenderedType { text: (*text).to_owned(), kind: *kind });
                 }
                 let package = packages.package(path)?;
                 match &packages.decl(path, name)?.body {
                     Body::Struct(_) => {
-                        Shaped { text: format!("@{}", self.add(packages, path, name)?), kind: Kind::Object }
+                        RenderedType { text: format!("@{}", self.add(packages, path, name)?), kind: Kind::Object }
                     }
                     Body::Other(inner) => {
-                        let shaped = self.expr(packages, inner)?;
-                        let text = match shaped.text.split_once('=') {
-                            Some((_, body)) if !shaped.text.starts_with(['[', '{']) => body.to_owned(),
-                            _ => shaped.text,
+                        let rendered = self.expr(packages, inner)?;
+                        let text = match rendered.text.split_once('=') {
+                            Some((_, body)) if !rendered.text.starts_with(['[', '{']) => body.to_owned(),
+                            _ => rendered.text,
                         };
                         if text.starts_with('@') {
-                            return Ok(Shaped { text, kind: shaped.kind });
+                            return Ok(RenderedType { text, kind: rendered.kind });
                         }
-                        Shaped { text: format!("{}.{name}={text}", package.name), kind: shaped.kind }
+                        RenderedType { text: format!("{}.{name}={text}", package.name), kind: rendered.kind }
                     }
                 }
             }
         })
     }
 
-    /// `map[v1.ResourceName]…=` where the keys of a map are no plain strings; nothing else. Its values are named by the
-    /// maps of Kubernetes only where the map itself has a name, which then replaces this.
+    /// The prefix `map[v1.ResourceName]=` for a map whose keys have a named type; empty for plain strings. If the map
+    /// itself has a named type, that name replaces the prefix.
     fn go_map_key(&self, packages: &mut Packages<'_>, key: &Expr) -> Result<String> {
         match key {
             Expr::Basic(_) => Ok(String::new()),
             Expr::Named(path, name) => Ok(format!("map[{}.{name}]=", packages.package(path)?.name)),
-            _ => bail!("odd map key"),
+            _ => bail!("unsupported map key type"),
         }
     }
 }
 
 /// ` union=field` for a struct in which only one member is set, where `field` is the discriminator; ` union` if it has
 /// none.
-fn union(decl: &Decl) -> String {
+fn union_suffix(decl: &Decl) -> String {
     let Body::Struct(members) = &decl.body else { return String::new() };
     if decl.markers.get("union").is_none() {
         return String::new();
@@ -294,7 +298,7 @@ fn number(member: &Member) -> &str {
 fn is_wrapped(packages: &mut Packages<'_>, member: &Member) -> Result<bool> {
     let is_single = member.tags.get("protobuf").is_some_and(|p| p.split(',').nth(2) == Some("opt"));
     match &member.ty {
-        Expr::Named(path, name) if is_single && !SPECIAL.iter().any(|(p, n, ..)| p == path && n == name) => {
+        Expr::Named(path, name) if is_single && !SPECIAL_TYPES.iter().any(|(p, n, ..)| p == path && n == name) => {
             Ok(matches!(&packages.decl(path, name)?.body, Body::Other(Expr::List(_))))
         }
         _ => Ok(false),
@@ -307,7 +311,7 @@ fn basic(name: &str) -> Result<&str> {
         "int" => "int=int64",
         "float64" => "double",
         "interface{}" | "any" => "any",
-        other => bail!("no type for {other}"),
+        other => bail!("unsupported type {other}"),
     })
 }
 
@@ -325,7 +329,7 @@ fn enum_values(packages: &mut Packages<'_>, expr: &Expr) -> Result<Vec<String>> 
         Expr::List(item) | Expr::Map(_, item) => return enum_values(packages, item),
         _ => return Ok(Vec::new()),
     };
-    if SPECIAL.iter().any(|(p, n, ..)| p == path && n == name) {
+    if SPECIAL_TYPES.iter().any(|(p, n, ..)| p == path && n == name) {
         return Ok(Vec::new());
     }
     let decl = packages.decl(path, name)?;
@@ -354,7 +358,7 @@ fn enum_values(packages: &mut Packages<'_>, expr: &Expr) -> Result<Vec<String>> 
 }
 
 /// The name a type is published under, without `io.k8s.api.`.
-fn published(path: &str, name: &str) -> String {
+fn published_name(path: &str, name: &str) -> String {
     let rest = path.trim_start_matches("k8s.io/");
     match rest.strip_prefix("api/") {
         Some(group) => format!("{}.{name}", group.replace('/', ".")),

@@ -23,9 +23,9 @@ pub(super) fn replay(upstream: &Path, options: &Options) -> anyhow::Result<()> {
     let cluster = api_server()?;
     let file = cluster.directory().join("documents.jsonl");
     let cases = cases(&upstream.join("documents"))?;
-    let mut text = fs::File::create(&file).with_context(|| file.display().to_string())?;
+    let mut out = fs::File::create(&file).with_context(|| file.display().to_string())?;
     for case in cases.values() {
-        writeln!(text, "{case}")?;
+        writeln!(out, "{case}")?;
     }
     let mut command = replay::command("exchanges", options);
     let results = replay::results(command.arg(&file).arg("--kubeconfig").arg(cluster.kubeconfig()))?;
@@ -56,14 +56,14 @@ fn cases(directory: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
         Ok(serde_json::from_str(&text)?)
     };
     // A file's name is its path with dots for slashes, but group names contain dots too.
-    let mut known: BTreeMap<String, String> = BTreeMap::new();
+    let mut paths: BTreeMap<String, String> = BTreeMap::new();
     for path in read("root.json")?["paths"].as_array().into_iter().flatten().filter_map(Value::as_str) {
-        known.entry(path.trim_matches('/').replace('/', ".")).or_insert_with(|| path.to_owned());
+        paths.entry(path.trim_matches('/').replace('/', ".")).or_insert_with(|| path.to_owned());
     }
     for key in read("openapi.v3.json")?["paths"].as_object().into_iter().flatten().map(|(key, _)| key) {
-        known.insert(format!("openapi.v3/{}", key.replace('/', ".")), format!("/openapi/v3/{key}"));
+        paths.insert(format!("openapi.v3/{}", key.replace('/', ".")), format!("/openapi/v3/{key}"));
     }
-    known.insert("root".to_owned(), "/".to_owned());
+    paths.insert("root".to_owned(), "/".to_owned());
     let mut cases = BTreeMap::new();
     for file in files(directory)? {
         let name = file.strip_prefix(directory)?.with_extension("").display().to_string();
@@ -72,7 +72,7 @@ fn cases(directory: &Path) -> anyhow::Result<BTreeMap<String, Value>> {
             .iter()
             .find_map(|form| Some((name.strip_suffix(form)?.strip_suffix('.')?, *form)))
             .unwrap_or((&name, ""));
-        let path = known.get(base).with_context(|| format!("no path has the document {name}"))?;
+        let path = paths.get(base).with_context(|| format!("no API path for the document {name}"))?;
         let path = if form == "verbose" { format!("{path}?verbose") } else { path.clone() };
         let accept = if form == "aggregated-v2" { AGGREGATED } else { "application/json" };
         let mut step = json!({"method": "GET", "path": path, "headers": {"Accept": accept}, "status": 200});

@@ -134,14 +134,14 @@ fn replay_all(kinds: &[Kind], options: &Options) -> anyhow::Result<()> {
     crate::run::all(kinds.iter().map(|kind| match kind {
         Kind::Protobuf => protobuf::replay(&upstream_files()?, options),
         Kind::Documents => netns::isolated(|| documents::replay(&upstream_files()?, options)),
-        Kind::Exchanges => netns::isolated(|| exchanges(options)),
+        Kind::Exchanges => netns::isolated(|| replay_exchanges(options)),
         Kind::Store => crate::run::all([1, 3].map(|members| netns::isolated(|| store::replay(members, options)))),
         Kind::Situations => netns::isolated(|| situations::replay(options)),
     }))
 }
 
-fn exchanges(options: &Options) -> anyhow::Result<()> {
-    let mut command = replay::of_groups("exchanges", options)?;
+fn replay_exchanges(options: &Options) -> anyhow::Result<()> {
+    let mut command = replay::command_for_groups("exchanges", options)?;
     let cluster = api_server()?;
     options.check("exchanges", &replay::results(command.arg("--kubeconfig").arg(cluster.kubeconfig()))?)
 }

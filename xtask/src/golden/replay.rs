@@ -16,7 +16,7 @@ pub(super) fn command(kind: &str, options: &Options) -> Command {
 }
 
 /// Like [`command`], with `--report` and the files of the selected groups.
-pub(super) fn of_groups(kind: &str, options: &Options) -> anyhow::Result<Command> {
+pub(super) fn command_for_groups(kind: &str, options: &Options) -> anyhow::Result<Command> {
     let directory = directory().join(kind);
     let entries = fs::read_dir(&directory).with_context(|| directory.display().to_string())?;
     let names = entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()));

@@ -1,4 +1,4 @@
-//! Replays situations against a control plane without nodes.
+//! Replays situations (recorded controller and scheduler scenarios) against a control plane without nodes.
 
 use super::{Options, replay};
 use crate::cluster::Cluster;
@@ -20,15 +20,15 @@ const CONTROLLER_FLAGS: [&str; 9] = [
 ];
 
 /// No situation tests a failover, and a busy machine must not cause one.
-const LEASES: [&str; 2] = ["--set=controllers.claim-duration=30s", "--set=scheduler.claim-duration=30s"];
+const LEASE_FLAGS: [&str; 2] = ["--set=controllers.claim-duration=30s", "--set=scheduler.claim-duration=30s"];
 
 pub(super) fn replay(options: &Options) -> anyhow::Result<()> {
-    let mut command = replay::of_groups("situations", options)?;
-    let parts = ["--only=store,apiserver,controllers,scheduler", "--nodes=0"].into_iter().chain(LEASES);
-    let parts: Vec<_> = parts.map(str::to_owned).collect();
+    let mut command = replay::command_for_groups("situations", options)?;
+    let arguments = ["--only=store,apiserver,controllers,scheduler", "--nodes=0"].into_iter().chain(LEASE_FLAGS);
+    let arguments: Vec<_> = arguments.map(str::to_owned).collect();
     let flags = CONTROLLER_FLAGS.map(|flag| format!("--set=controllers.{flag}"));
     let workers = format!("--controllers={}", options.workers.unwrap_or(DEFAULT_WORKERS));
-    let cluster = Cluster::up(parts.iter().chain(&flags).chain([&workers]))?;
+    let cluster = Cluster::up(arguments.iter().chain(&flags).chain([&workers]))?;
     command.arg("--kubeconfig").arg(cluster.kubeconfig());
     command.arg(format!("--jobs={}", options.jobs.unwrap_or(DEFAULT_JOBS)));
     options.check("situations", &replay::results(&mut command)?)

@@ -28,7 +28,7 @@ fn leader(state: &Path, members: u8) -> anyhow::Result<String> {
     let file = state.join("ports.json");
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let ports: serde_json::Value = serde_json::from_str(&text)?;
-    let port = |name: &str| ports[name].as_u64().with_context(|| format!("ports.json names no {name}"));
+    let port = |name: &str| ports[name].as_u64().with_context(|| format!("ports.json has no entry for {name}"));
     let deadline = Instant::now() + Duration::from_secs(10);
     while Instant::now() < deadline {
         for n in 1..=members {

@@ -23,20 +23,22 @@ pub(super) fn check() -> anyhow::Result<()> {
         let directory = paths::root().join(member);
         let manifest = read(directory.join("Cargo.toml"))?;
         let mut code = String::new();
-        collect(&directory, &mut code)?;
-        found.extend(unnamed(&manifest, &code).into_iter().map(|name| format!("{member}: no code names {name}")));
+        collect_code(&directory, &mut code)?;
+        found.extend(
+            unreferenced(&manifest, &code).into_iter().map(|name| format!("{member}: no code references {name}")),
+        );
         used.extend(declared(&manifest).map(str::to_owned));
     }
     let unused = declared(&workspace).filter(|name| !used.contains(*name));
     found.extend(unused.map(|name| format!("Cargo.toml: no package uses {name}")));
-    if found.is_empty() { Ok(()) } else { bail!("dependencies that are not used:\n{}", found.join("\n")) }
+    if found.is_empty() { Ok(()) } else { bail!("unused dependencies:\n{}", found.join("\n")) }
 }
 
-/// The declared dependencies that neither the code nor a comment of the manifest names.
-fn unnamed<'a>(manifest: &'a str, code: &str) -> Vec<&'a str> {
+/// The declared dependencies that neither the code nor a manifest comment mentions.
+fn unreferenced<'a>(manifest: &'a str, code: &str) -> Vec<&'a str> {
     let explained =
         |name: &str| manifest.lines().any(|line| line.starts_with('#') && line.contains(&format!("`{name}`")));
-    declared(manifest).filter(|name| !names(code, &name.replace('-', "_")) && !explained(name)).collect()
+    declared(manifest).filter(|name| !references(code, &name.replace('-', "_")) && !explained(name)).collect()
 }
 
 /// The keys of all dependency tables in a manifest.
@@ -53,8 +55,8 @@ fn declared(manifest: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether a crate is named: `NAME::`, `use NAME;` or `use NAME as`, and not as a module of something else.
-fn names(code: &str, name: &str) -> bool {
+/// Whether the code references a crate: `NAME::`, `use NAME;` or `use NAME as`, and not as a module of something else.
+fn references(code: &str, name: &str) -> bool {
     code.match_indices(name).any(|(at, _)| {
         let before = code[..at].chars().next_back();
         let after = &code[at + name.len()..];
@@ -71,11 +73,11 @@ fn members(workspace: &str) -> impl Iterator<Item = &str> {
 }
 
 /// Appends the code under a directory, excluding comments and other packages.
-fn collect(directory: &Path, code: &mut String) -> anyhow::Result<()> {
+fn collect_code(directory: &Path, code: &mut String) -> anyhow::Result<()> {
     for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
         let path = entry?.path();
         if path.is_dir() && !path.join("Cargo.toml").exists() && !path.ends_with("target") {
-            collect(&path, code)?;
+            collect_code(&path, code)?;
         } else if path.extension().is_some_and(|extension| extension == "rs") {
             let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
             code.extend(text.lines().filter(|line| !line.trim_start().starts_with("//")).flat_map(|line| [line, "\n"]));
@@ -92,16 +94,16 @@ mod tests {
         serde-saphyr.workspace = true\nurl = \"2\"\n\n[[test]]\npath = \"x\"\n\n[dev-dependencies]\nhex = { workspace = true }\n";
 
     #[test]
-    fn what_no_code_names_is_found() {
+    fn finds_unreferenced_dependencies() {
         assert_eq!(declared(MANIFEST).collect::<Vec<_>>(), ["k8s-openapi", "serde-saphyr", "url", "hex"]);
         let used = "use url as links;\nlet x = serde_saphyr::from_str(hex::encode(y));\n";
-        assert_eq!(unnamed(MANIFEST, used), [""; 0]);
+        assert_eq!(unreferenced(MANIFEST, used), [""; 0]);
         let others = "use crate::{a, hex};\nself::hex::encode(my_url::parse(\"serde_saphyr\"));\n";
-        assert_eq!(unnamed(MANIFEST, others), ["serde-saphyr", "url", "hex"]);
+        assert_eq!(unreferenced(MANIFEST, others), ["serde-saphyr", "url", "hex"]);
     }
 
     #[test]
-    fn the_workspace_is_read() {
+    fn parses_the_workspace_manifest() {
         let text = "[workspace]\nmembers = [\n    \"a\",\n    \"b/c\",\n]\ndefault-members = [\"a\"]\n\n\
             [workspace.dependencies]\n# --- x\na = \"1\"\nb-c = { x = [\"y\"] }\n\n[profile.dev]\nd = 1\n";
         assert_eq!(members(text).collect::<Vec<_>>(), ["a", "b/c"]);

@@ -54,10 +54,10 @@ pub(super) fn plan<'a>(
 
 #[cfg(test)]
 mod tests {
-    use super::{super::requirements::for_parts, *};
+    use super::{super::requirements::for_components, *};
 
-    fn without(absent: &[&str], installer: Installer) -> Plan<'static> {
-        plan(&for_parts(&[]), |requirement| !absent.contains(&requirement.name), installer)
+    fn plan_without(absent: &[&str], installer: Installer) -> Plan<'static> {
+        plan(&for_components(&[]), |requirement| !absent.contains(&requirement.name), installer)
     }
 
     fn packages(plan: Plan<'_>) -> Vec<&str> {
@@ -67,13 +67,13 @@ mod tests {
 
     #[test]
     fn the_runtime_of_docker_ce_is_not_replaced() {
-        let plan = without(&["conntrack", "CNI plugins", "nats-server"], Installer::Apt);
+        let plan = plan_without(&["conntrack", "CNI plugins", "nats-server"], Installer::Apt);
         assert_eq!(packages(plan), ["conntrack", "containernetworking-plugins", "nats-server"]);
     }
 
     #[test]
-    fn only_the_selected_parts_are_installed() {
-        let on_empty_host = |parts: &[&str]| plan(&for_parts(parts), |_| false, Installer::Apt);
+    fn only_the_selected_components_are_installed() {
+        let on_empty_host = |components: &[&str]| plan(&for_components(components), |_| false, Installer::Apt);
         assert_eq!(on_empty_host(&["store", "apiserver"]), Plan::Nothing);
         assert_eq!(packages(on_empty_host(&["proxy"])), ["conntrack", "iproute2", "nftables", "util-linux"]);
         assert_eq!(
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn a_host_without_apt_needs_only_the_mandatory_binaries() {
-        assert_eq!(without(&["nats-server"], Installer::OtherDistribution), Plan::Nothing);
+        assert_eq!(plan_without(&["nats-server"], Installer::OtherDistribution), Plan::Nothing);
     }
 
     #[test]
@@ -94,7 +94,7 @@ mod tests {
             (Installer::OtherDistribution, "your package manager"),
             (Installer::NotLinux, "docker compose up"),
         ] {
-            let Plan::Unavailable(message) = without(&["runc", "nft"], installer) else { panic!("{remedy}") };
+            let Plan::Unavailable(message) = plan_without(&["runc", "nft"], installer) else { panic!("{remedy}") };
             assert!(message.starts_with("missing runc, nft: ") && message.contains(remedy), "{message}");
         }
     }

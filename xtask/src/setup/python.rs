@@ -13,9 +13,9 @@ use crate::{
 /// Installs `tests/requirements.txt` into the cache, unless it is unchanged since the last installation.
 pub(crate) fn ensure() -> anyhow::Result<()> {
     let file = paths::root().join("tests/requirements.txt");
-    let wanted = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
+    let required = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
     let stamp = paths::venv().join("requirements.txt");
-    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == wanted) {
+    if fs::read_to_string(&stamp).is_ok_and(|installed| installed == required) {
         return Ok(());
     }
     if !paths::venv().join("bin/pip").exists() {
@@ -26,5 +26,5 @@ pub(crate) fn ensure() -> anyhow::Result<()> {
     }
     println!("setup: installing tests/requirements.txt into {}", paths::venv().display());
     run(python("pip").args(["install", "--quiet", "--disable-pip-version-check", "--requirement"]).arg(file))?;
-    fs::write(&stamp, wanted).with_context(|| stamp.display().to_string())
+    fs::write(&stamp, required).with_context(|| stamp.display().to_string())
 }

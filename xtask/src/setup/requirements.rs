@@ -1,5 +1,5 @@
-//! What each part of a cluster needs from the host. Requirements are files, never package names: Docker CE, for one,
-//! provides containerd and runc under another package name.
+//! The host requirements of each cluster component. Requirements are files, never package names: Docker CE, for
+//! example, provides containerd and runc under another package name.
 
 use std::path::Path;
 
@@ -12,21 +12,21 @@ pub(crate) const TESTS: &[(&str, &str)] = &[("curl", "curl"), ("iptables", "ipta
 pub(super) const DOCKER: &[(&str, &str)] =
     &[("dockerd", "docker.io"), ("docker-init", "docker.io"), ("debootstrap", "debootstrap"), ("strip", "binutils")];
 
-/// The parts of `trireme up --only` that run on a node.
-pub(crate) const NODE_PARTS: &[&str] = &["containerd", "kubelet", "proxy", "network", "local-path"];
-const RUNTIME_PARTS: &[&str] = &["containerd", "kubelet"];
+/// The components of `trireme up --only` that run on a node.
+pub(crate) const NODE_COMPONENTS: &[&str] = &["containerd", "kubelet", "proxy", "network", "local-path"];
+const RUNTIME_COMPONENTS: &[&str] = &["containerd", "kubelet"];
 
-const BY_PART: &[(&[&str], Requirement<'static>)] = &[
-    (RUNTIME_PARTS, Requirement::binary("containerd", "containerd")),
-    (RUNTIME_PARTS, Requirement::binary("ctr", "containerd")),
-    (RUNTIME_PARTS, Requirement::binary("runc", "runc")),
-    (RUNTIME_PARTS, Requirement::new("CA certificates", "ca-certificates", Probe::AnyFile(CA_BUNDLES)).optional()),
+const BY_COMPONENT: &[(&[&str], Requirement<'static>)] = &[
+    (RUNTIME_COMPONENTS, Requirement::binary("containerd", "containerd")),
+    (RUNTIME_COMPONENTS, Requirement::binary("ctr", "containerd")),
+    (RUNTIME_COMPONENTS, Requirement::binary("runc", "runc")),
+    (RUNTIME_COMPONENTS, Requirement::new("CA certificates", "ca-certificates", Probe::AnyFile(CA_BUNDLES)).optional()),
     (&["kubelet"], Requirement::binary("mount", "mount")),
     (&["proxy"], Requirement::binary("conntrack", "conntrack")),
     (&["network"], Requirement::new("CNI plugins", "containernetworking-plugins", Probe::AnyFile(CNI_BRIDGES))),
-    (NODE_PARTS, Requirement::binary("ip", "iproute2")),
-    (NODE_PARTS, Requirement::binary("nft", "nftables")),
-    (NODE_PARTS, Requirement::binary("nsenter", "util-linux")),
+    (NODE_COMPONENTS, Requirement::binary("ip", "iproute2")),
+    (NODE_COMPONENTS, Requirement::binary("nft", "nftables")),
+    (NODE_COMPONENTS, Requirement::binary("nsenter", "util-linux")),
     // Without the bus, API servers watch the store directly.
     (&["nats"], Requirement::binary("nats-server", "nats-server").optional()),
 ];
@@ -81,13 +81,13 @@ impl<'a> Requirement<'a> {
     }
 }
 
-/// The requirements of the parts in `only`, or of all parts if it is empty.
-pub(crate) fn for_parts(only: &[&str]) -> Vec<Requirement<'static>> {
-    let selected = |parts: &[&str]| only.is_empty() || parts.iter().any(|part| only.contains(part));
-    BY_PART.iter().filter(|(parts, _)| selected(parts)).map(|(_, requirement)| *requirement).collect()
+/// The requirements of the components in `only`, or of all components if it is empty.
+pub(crate) fn for_components(only: &[&str]) -> Vec<Requirement<'static>> {
+    let selected = |components: &[&str]| only.is_empty() || components.iter().any(|component| only.contains(component));
+    BY_COMPONENT.iter().filter(|(components, _)| selected(components)).map(|(_, requirement)| *requirement).collect()
 }
 
-/// The requirements of all parts, none of them optional.
+/// The requirements of all components, none of them optional.
 pub(super) fn for_cluster() -> Vec<Requirement<'static>> {
-    BY_PART.iter().map(|(_, requirement)| Requirement { optional: false, ..*requirement }).collect()
+    BY_COMPONENT.iter().map(|(_, requirement)| Requirement { optional: false, ..*requirement }).collect()
 }

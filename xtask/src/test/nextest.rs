@@ -20,17 +20,17 @@ pub(super) const UPSTREAM: &str = "package(trireme-kinds) or package(trireme-api
 /// The module whose ignored tests need a cgroup v2 mount.
 pub(super) const CGROUP_V2: &str = "package(trireme-cli) and test(/^node::machine::/)";
 /// Tests that take minutes each. They are left out of their own suites, to keep CI short.
-pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_judged_soon) \
-    or test(=trace::a_hop_that_loses_the_cause_is_noticed) \
-    or test(=faults::nothing_acknowledged_is_lost_whoever_dies) \
+pub(super) const SLOW: &str = "(test(=bad_input::long_lists_are_validated_quickly) \
+    or test(=trace::a_hop_that_drops_the_cause_is_detected) \
+    or test(=faults::acknowledged_writes_survive_killing_any_container) \
     or test(=backup::a_backup_is_restored_into_new_volumes) \
     or test(=helm_chart::a_hosted_cluster_loses_nothing_in_scaling_upgrade_and_rollback) \
     or test(=helm_chart::machines_join_a_hosted_cluster) \
-    or test(=join::joined_machines_work_through_rotations_of_their_certificates) \
+    or test(=join::joined_machines_survive_certificate_rotation) \
     or test(=overload::starting_200_pods_at_once_loses_no_lease_and_fails_no_request) \
-    or test(=life::down_and_up_keeps_everything))";
+    or test(=restart::down_and_up_keeps_everything))";
 
-const RUN: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
+const RUN_ARGS: [&str; 6] = ["nextest", "run", "--locked", "--workspace", "--no-fail-fast", "--no-tests=fail"];
 
 /// Installs nextest, and downloads the crates that its `cargo metadata` call reads: tests run without a network.
 pub(super) fn prepare() -> anyhow::Result<()> {
@@ -42,7 +42,7 @@ pub(super) fn prepare() -> anyhow::Result<()> {
 /// A command that runs the tests matching `filter`.
 pub(super) fn select(filter: &str) -> Command {
     let mut nextest = command(paths::tool("cargo-nextest"));
-    nextest.args(RUN).args(["-E", filter]).env("TRIREME_BIN", build::TESTED.directory());
+    nextest.args(RUN_ARGS).args(["-E", filter]).env("TRIREME_BIN", build::TEST_PROFILE.directory());
     // Tests run in their package's directory, so the path must be absolute.
     nextest.envs(paths::upstream_files().map(|directory| ("TRIREME_GOLDEN", directory)));
     nextest
@@ -59,7 +59,25 @@ pub(super) fn select_ignored(filter: &str) -> Command {
 pub(super) fn compose(filter: &str, arguments: &[String]) -> anyhow::Result<()> {
     let engine = docker::with_images()?;
     let mut nextest = engine.command(paths::tool("cargo-nextest"));
-    nextest.args(RUN).args(["--ignore-default-filter", "-E", &format!("{COMPOSE} and {filter}")]);
-    nextest.env("TRIREME_BIN", build::TESTED.directory());
+    nextest.args(RUN_ARGS).args(["--ignore-default-filter", "-E", &format!("{COMPOSE} and {filter}")]);
+    nextest.env("TRIREME_BIN", build::TEST_PROFILE.directory());
     run(nextest.args(arguments))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A filter that names no test is not an error, so a renamed slow test would silently run in CI.
+    #[test]
+    fn every_slow_test_exists() {
+        for filter in SLOW.split("test(=").skip(1) {
+            let (module, name) = filter.split(')').next().and_then(|path| path.split_once("::")).unwrap();
+            let exists = ["tests/e2e", "tests/compose", "services/apiserver/tests"].iter().any(|directory| {
+                let source = std::fs::read_to_string(paths::root().join(format!("{directory}/{module}.rs")));
+                source.is_ok_and(|source| source.contains(&format!("fn {name}(")))
+            });
+            assert!(exists, "there is no test {module}::{name}");
+        }
+    }
 }

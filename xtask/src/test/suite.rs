@@ -65,12 +65,12 @@ impl Suite {
             Self::Python => setup::python(),
             Self::Workflows => Tool::ACTIONLINT.ensure(),
             Self::Unit => {
-                setup::programs(&[("kill", "procps")])?;
+                setup::binaries(&[("kill", "procps")])?;
                 nextest::prepare()
             }
             Self::System => {
                 setup::run()?;
-                setup::programs(requirements::TESTS)?;
+                setup::binaries(requirements::TESTS)?;
                 nextest::prepare()
             }
             Self::CgroupV2 => {
@@ -95,7 +95,7 @@ impl Suite {
             Self::E2e => {
                 cache_go_clients()?;
                 setup::with_clients()?;
-                application_image()?;
+                ensure_application_image()?;
                 tools::JAEGER.ensure()?;
                 nextest::prepare()
             }
@@ -133,7 +133,7 @@ impl Suite {
 }
 
 /// Builds the image with PostgreSQL and nginx on which the example chart is tested, unless it is cached.
-fn application_image() -> anyhow::Result<()> {
+fn ensure_application_image() -> anyhow::Result<()> {
     let archive = paths::cache().join("images/debian-apps-1.tar");
     if archive.exists() {
         return Ok(());

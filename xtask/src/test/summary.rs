@@ -51,9 +51,9 @@ pub(super) fn table(rows: &[Row], elapsed: Duration) -> String {
 }
 
 /// Fails if a suite failed, if nothing was run, or, with `no_skips`, if a suite was skipped.
-pub(super) fn verdict(rows: &[Row], no_skips: bool) -> anyhow::Result<()> {
-    let names = |wanted: fn(&Outcome) -> bool| {
-        rows.iter().filter(|row| wanted(&row.outcome)).map(|row| row.name.as_str()).collect::<Vec<_>>().join(", ")
+pub(super) fn check(rows: &[Row], no_skips: bool) -> anyhow::Result<()> {
+    let names = |predicate: fn(&Outcome) -> bool| {
+        rows.iter().filter(|row| predicate(&row.outcome)).map(|row| row.name.as_str()).collect::<Vec<_>>().join(", ")
     };
     let failed = names(|outcome| *outcome == Outcome::Failed);
     ensure!(failed.is_empty(), "failed: {failed}");
@@ -76,18 +76,18 @@ mod tests {
             table.ends_with("e2e               skipped  needs root\nelapsed                    1m05s\n"),
             "{table}"
         );
-        assert!(verdict(&rows, false).is_ok());
-        assert_eq!(verdict(&rows, true).unwrap_err().to_string(), "skipped despite --no-skips: e2e");
+        assert!(check(&rows, false).is_ok());
+        assert_eq!(check(&rows, true).unwrap_err().to_string(), "skipped despite --no-skips: e2e");
     }
 
     #[test]
     fn any_other_error_is_a_failure() {
         let rows = [Row::measure("lint", || anyhow::bail!("exit status: 1")), Row::measure("unit", || Ok(()))];
-        assert_eq!(verdict(&rows, false).unwrap_err().to_string(), "failed: lint");
+        assert_eq!(check(&rows, false).unwrap_err().to_string(), "failed: lint");
     }
 
     #[test]
     fn a_run_that_tested_nothing_fails() {
-        assert!(verdict(&[Row::measure("build", || Ok(())), Row::skipped("e2e", "needs root")], false).is_err());
+        assert!(check(&[Row::measure("build", || Ok(())), Row::skipped("e2e", "needs root")], false).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! Tools that are taken from PATH if their version fits, and otherwise built from their maintainers' sources.
+//! Tools that are taken from PATH if their version is compatible, and otherwise built from their maintainers' sources.
 
 use std::{
     fs,
@@ -9,7 +9,7 @@ use std::{
 
 use anyhow::Context as _;
 
-use super::GoProgram;
+use super::GoBinary;
 use crate::{
     host, paths,
     run::{cargo, command, run},
@@ -27,7 +27,7 @@ pub(crate) struct Tool {
 }
 
 enum Source {
-    Go(GoProgram),
+    Go(GoBinary),
     Crate {
         version: &'static str,
     },
@@ -43,19 +43,19 @@ impl Tool {
         name: "kubectl",
         version_arguments: &["version", "--client"],
         accepted: [1, 37, 0]..[1, 38, 0],
-        source: Source::Go(GoProgram::of_kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl")),
+        source: Source::Go(GoBinary::kubernetes("kubectl", "k8s.io/kubernetes/cmd/kubectl")),
     };
     pub(crate) const HELM: Self = Self {
         name: "helm",
         version_arguments: &["version", "--short"],
         accepted: [4, 2, 0]..[5, 0, 0],
-        source: Source::Go(GoProgram::new("helm", "v4.3.1", "helm.sh/helm/v4/cmd/helm")),
+        source: Source::Go(GoBinary::new("helm", "v4.3.1", "helm.sh/helm/v4/cmd/helm")),
     };
     pub(crate) const ACTIONLINT: Self = Self {
         name: "actionlint",
         version_arguments: &["-version"],
         accepted: [1, 7, 7]..[2, 0, 0],
-        source: Source::Go(GoProgram::new("actionlint", "v1.7.12", "github.com/rhysd/actionlint/cmd/actionlint")),
+        source: Source::Go(GoBinary::new("actionlint", "v1.7.12", "github.com/rhysd/actionlint/cmd/actionlint")),
     };
     pub(crate) const TRAEFIK: Self = Self {
         name: "traefik",
@@ -79,9 +79,9 @@ impl Tool {
     /// Finds or builds the tool and links it at [`paths::tool`], where xtask and the tests look for it.
     pub(crate) fn ensure(&self) -> anyhow::Result<()> {
         let link = paths::tool(self.name);
-        let binary = match host::find_all(self.name).find(|binary| self.fits(binary)) {
+        let binary = match host::find_all(self.name).find(|binary| self.is_compatible(binary)) {
             Some(binary) => binary,
-            None if self.fits(&link) => return Ok(()),
+            None if self.is_compatible(&link) => return Ok(()),
             None => self.build()?,
         };
         // The binary in PATH may itself be a link to the one that xtask installed.
@@ -89,11 +89,13 @@ impl Tool {
             return Ok(());
         }
         fs::create_dir_all(paths::tools()).with_context(|| paths::tools().display().to_string())?;
-        let new = link.with_extension(std::process::id().to_string());
-        symlink(binary, &new).and_then(|()| fs::rename(&new, &link)).with_context(|| link.display().to_string())
+        let temporary = link.with_extension(std::process::id().to_string());
+        symlink(binary, &temporary)
+            .and_then(|()| fs::rename(&temporary, &link))
+            .with_context(|| link.display().to_string())
     }
 
-    fn fits(&self, binary: &Path) -> bool {
+    fn is_compatible(&self, binary: &Path) -> bool {
         let output = command(binary).args(self.version_arguments).output();
         output.is_ok_and(|output| self.accepts(&String::from_utf8_lossy(&output.stdout)))
     }
@@ -152,7 +154,7 @@ mod tests {
 
     #[test]
     fn versions_are_checked() {
-        for (tool, output, fits) in [
+        for (tool, output, accepted) in [
             (Tool::KUBECTL, "Client Version: v1.37.1\nKustomize Version: v5.8.1\n", true),
             (Tool::KUBECTL, "Client Version: v1.32.4-dispatcher\n", false),
             (Tool::KUBECTL, "Client Version: v1.38.0\n", false),
@@ -164,7 +166,7 @@ mod tests {
             (Tool::TRAEFIK, "Version:      3.7.1\nGo version:   go1.26.2\n", true),
             (Tool::DENY, "", false),
         ] {
-            assert_eq!(tool.accepts(output), fits, "{output}");
+            assert_eq!(tool.accepts(output), accepted, "{output}");
         }
     }
 }

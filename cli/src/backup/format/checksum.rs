@@ -36,7 +36,7 @@ impl<W: Write> Write for ChecksumWriter<W> {
 pub(super) struct ChecksumReader<R> {
     input: R,
     hash: Context,
-    ahead: [u8; SHA256_OUTPUT_LEN],
+    lookahead: [u8; SHA256_OUTPUT_LEN],
 }
 
 impl<R: Read> ChecksumReader<R> {
@@ -44,23 +44,23 @@ impl<R: Read> ChecksumReader<R> {
     pub(super) fn new(header: &[u8], mut input: R) -> io::Result<Self> {
         let mut hash = Context::new(&SHA256);
         hash.update(header);
-        Ok(Self { ahead: super::read_array(&mut input)?, input, hash })
+        Ok(Self { lookahead: super::read_array(&mut input)?, input, hash })
     }
 
     /// Reads to the end, and returns whether the checksum matches.
     pub(super) fn verify(mut self) -> io::Result<bool> {
         io::copy(&mut self, &mut io::sink())?;
-        Ok(self.hash.finish().as_ref() == self.ahead)
+        Ok(self.hash.finish().as_ref() == self.lookahead)
     }
 }
 
 impl<R: Read> Read for ChecksumReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
-        let window = [&self.ahead, &buffer[..count]].concat();
-        let (data, ahead) = window.split_at(count);
+        let window = [&self.lookahead, &buffer[..count]].concat();
+        let (data, lookahead) = window.split_at(count);
         buffer[..count].copy_from_slice(data);
-        self.ahead.copy_from_slice(ahead);
+        self.lookahead.copy_from_slice(lookahead);
         self.hash.update(data);
         Ok(count)
     }

@@ -1,7 +1,7 @@
 //! Authenticated encryption of a stream: ChaCha20-Poly1305 in chunks, with a key from PBKDF2.
 //!
-//! The nonce is the chunk's number, so chunks cannot be reordered, and the salt gives every file its own key. Only the last
-//! chunk is shorter than [`CHUNK`], so the stream cannot be truncated.
+//! The nonce is the chunk's number, so chunks cannot be reordered, and the salt gives every file its own key. Only the
+//! last chunk is shorter than [`CHUNK_SIZE`], so the stream cannot be truncated.
 use std::io::{self, Cursor, Read, Write};
 use std::num::NonZeroU32;
 
@@ -12,7 +12,7 @@ use ring::{pbkdf2, rand};
 use crate::backup::Passphrase;
 
 /// The bytes of plaintext in a full chunk.
-pub(super) const CHUNK: usize = 64 << 10;
+pub(super) const CHUNK_SIZE: usize = 64 << 10;
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(600_000).unwrap();
 
 pub(super) type Salt = [u8; 16];
@@ -83,9 +83,9 @@ impl<W: Write> Encryptor<W> {
 
 impl<W: Write> Write for Encryptor<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let count = bytes.len().min(CHUNK - self.chunk.len());
+        let count = bytes.len().min(CHUNK_SIZE - self.chunk.len());
         self.chunk.extend_from_slice(&bytes[..count]);
-        if self.chunk.len() == CHUNK {
+        if self.chunk.len() == CHUNK_SIZE {
             self.write_chunk()?;
         }
         Ok(count)
@@ -113,9 +113,9 @@ impl<R: Read> Read for Decryptor<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.chunk.position() == self.chunk.get_ref().len() as u64 && !self.is_last {
             let mut chunk = Vec::new();
-            self.input.by_ref().take((CHUNK + MAX_TAG_LEN) as u64).read_to_end(&mut chunk)?;
+            self.input.by_ref().take((CHUNK_SIZE + MAX_TAG_LEN) as u64).read_to_end(&mut chunk)?;
             self.key.decrypt(&mut chunk)?;
-            self.is_last = chunk.len() < CHUNK;
+            self.is_last = chunk.len() < CHUNK_SIZE;
             self.chunk = Cursor::new(chunk);
         }
         self.chunk.read(buffer)

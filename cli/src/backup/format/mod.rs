@@ -24,7 +24,7 @@ use super::Passphrase;
 
 const MAGIC: &[u8; 14] = b"trireme-backup";
 const VERSION: u16 = 1;
-const MAX_MANIFEST: u32 = 16 << 20;
+const MAX_MANIFEST_BYTES: u32 = 16 << 20;
 
 /// Everything in a backup except the store's snapshot.
 #[derive(Serialize, Deserialize)]
@@ -133,7 +133,7 @@ fn read_contents<T>(
 ) -> anyhow::Result<(Manifest, T)> {
     let mut contents = BufReader::new(GzDecoder::new(body));
     let length = u32::from_be_bytes(read_array(&mut contents)?);
-    ensure!(length <= MAX_MANIFEST, "its manifest is too large");
+    ensure!(length <= MAX_MANIFEST_BYTES, "its manifest is too large");
     let mut manifest = vec![0; length as usize];
     contents.read_exact(&mut manifest)?;
     // The parser's error could quote a key.

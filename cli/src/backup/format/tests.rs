@@ -35,7 +35,7 @@ fn every_changed_missing_or_added_byte_is_detected() {
 fn a_wrong_passphrase_is_distinguished_from_damage() {
     let [right, wrong] = ["right", "wrong"].map(|text| Passphrase::new(text.into()).unwrap());
     // Random data does not compress, so it takes several chunks.
-    let mut snapshot = vec![0; 3 * cipher::CHUNK];
+    let mut snapshot = vec![0; 3 * cipher::CHUNK_SIZE];
     SystemRandom::new().fill(&mut snapshot).unwrap();
     let mut file = backup(Some(&right), &snapshot);
 
@@ -44,7 +44,7 @@ fn a_wrong_passphrase_is_distinguished_from_damage() {
     assert!(snapshot_of(&file, None).unwrap_err().contains("--passphrase-file"));
     assert!(snapshot_of(&backup(None, b""), Some(&right)).unwrap_err().contains("not encrypted"));
 
-    file[2 * cipher::CHUNK] ^= 1;
+    file[2 * cipher::CHUNK_SIZE] ^= 1;
     assert!(snapshot_of(&file, Some(&right)).unwrap_err().contains("damaged"));
 
     // A recomputed checksum does not hide the change.

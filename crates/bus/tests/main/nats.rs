@@ -49,18 +49,18 @@ async fn next_revision(subscriber: &mut Subscriber) -> i64 {
 
 async fn nats(server: &Server, name: &str) -> Bus {
     let bus = Bus::nats(&NatsOptions::new(server.url(), name)).await.unwrap();
-    connected(&bus).await;
+    wait_connected(&bus).await;
     bus
 }
 
-async fn connected(bus: &Bus) {
+async fn wait_connected(bus: &Bus) {
     poll::holds("a connection", || bus.connected()).await.unwrap();
 }
 
-async fn revisions_and_heads(publishing: Bus, listening: Bus) {
-    let mut subscriber = listening.subscribe(CLUSTER).await.unwrap();
-    let mut other_cluster = listening.subscribe(CLUSTER + 1).await.unwrap();
-    let (publisher, head) = leader(&publishing);
+async fn check_revisions_and_heads(publisher_bus: Bus, subscriber_bus: Bus) {
+    let mut subscriber = subscriber_bus.subscribe(CLUSTER).await.unwrap();
+    let mut other_cluster = subscriber_bus.subscribe(CLUSTER + 1).await.unwrap();
+    let (publisher, head) = leader(&publisher_bus);
     for revision in 1..=100 {
         publisher.publish(message(revision), None);
     }
@@ -79,13 +79,13 @@ async fn revisions_and_heads(publishing: Bus, listening: Bus) {
 #[tokio::test]
 async fn revisions_and_heads_over_nats() {
     let server = Server::start();
-    revisions_and_heads(nats(&server, "store").await, nats(&server, "apiserver").await).await;
+    check_revisions_and_heads(nats(&server, "store").await, nats(&server, "apiserver").await).await;
 }
 
 #[tokio::test]
-async fn revisions_and_heads_inside_the_process() {
+async fn revisions_and_heads_in_process() {
     let bus = Bus::in_process();
-    revisions_and_heads(bus.clone(), bus).await;
+    check_revisions_and_heads(bus.clone(), bus).await;
 }
 
 #[tokio::test]
@@ -120,13 +120,13 @@ async fn an_unavailable_server_is_not_an_error() {
     }
     head.store(10_000, Ordering::SeqCst);
     server.restart();
-    connected(&bus).await;
+    wait_connected(&bus).await;
     // Messages published in the meantime are lost, but the next head arrives.
     loop {
         match next(&mut subscriber).await {
             Hint::Head(head) => return assert_eq!(head.revision, 10_000),
             Hint::Interrupted => {}
-            Hint::Revision { message, .. } => panic!("revision {} was kept", message.revision),
+            Hint::Revision { message, .. } => panic!("revision {} was buffered during the outage", message.revision),
         }
     }
 }
@@ -134,10 +134,10 @@ async fn an_unavailable_server_is_not_an_error() {
 #[tokio::test]
 async fn messages_lost_in_an_outage_are_detected() {
     let mut server = Server::start();
-    let publishing = nats(&server, "store").await;
-    let listening = nats(&server, "apiserver").await;
-    let mut subscriber = listening.subscribe(CLUSTER).await.unwrap();
-    let (publisher, head) = leader(&publishing);
+    let publisher_bus = nats(&server, "store").await;
+    let subscriber_bus = nats(&server, "apiserver").await;
+    let mut subscriber = subscriber_bus.subscribe(CLUSTER).await.unwrap();
+    let (publisher, head) = leader(&publisher_bus);
     head.store(0, Ordering::SeqCst);
     let mut sequence = Sequence::new(CLUSTER, "a", 0, Instant::now());
     let mut applied = 0;
@@ -158,7 +158,7 @@ async fn messages_lost_in_an_outage_are_detected() {
             if sequence.due(Instant::now()) == Some(Missing::Silent) {
                 return;
             }
-            let deadline = sequence.deadline().expect("silence is to come");
+            let deadline = sequence.deadline().expect("the head timeout is pending");
             let _ = timeout(deadline.saturating_duration_since(Instant::now()), subscriber.next()).await.map(|hint| {
                 if let Hint::Head(head) = hint {
                     sequence.head(&head, Instant::now());
@@ -166,12 +166,12 @@ async fn messages_lost_in_an_outage_are_detected() {
             });
         }
     };
-    timeout(TIMEOUT, silent).await.expect("the silence is noticed");
+    timeout(TIMEOUT, silent).await.expect("the head timeout is reported");
     apply(20);
     tokio::task::yield_now().await;
     server.restart();
-    connected(&publishing).await;
-    connected(&listening).await;
+    wait_connected(&publisher_bus).await;
+    wait_connected(&subscriber_bus).await;
     apply(30);
     follow(&mut sequence, &mut subscriber, &mut delivered, 30).await;
     assert_eq!(delivered, (1..=30).collect::<Vec<_>>());
@@ -179,14 +179,14 @@ async fn messages_lost_in_an_outage_are_detected() {
 
 /// Follows the bus, reading what is missing from "the store", until `upto` is delivered.
 async fn follow(sequence: &mut Sequence, subscriber: &mut Subscriber, delivered: &mut Vec<i64>, upto: i64) {
-    let limit = Instant::now() + TIMEOUT;
+    let give_up_at = Instant::now() + TIMEOUT;
     while sequence.revision() < upto {
-        assert!(Instant::now() < limit, "not delivered in time: {delivered:?}");
+        assert!(Instant::now() < give_up_at, "not delivered in time: {delivered:?}");
         if let Some(Missing::Gap { from, to }) = sequence.due(Instant::now()) {
             delivered.extend(from..=to);
             sequence.advance(to);
         }
-        let wait = sequence.deadline().unwrap_or(limit).saturating_duration_since(Instant::now());
+        let wait = sequence.deadline().unwrap_or(give_up_at).saturating_duration_since(Instant::now());
         match timeout(wait, subscriber.next()).await {
             Ok(Hint::Revision { message, .. }) => loop {
                 match sequence.message(&Position::from(&message), Instant::now()) {
@@ -214,7 +214,7 @@ async fn credentials_in_the_url_are_used_and_never_printed() {
     for (flags, credentials) in [(&["--user=store", "--pass=p@ss"][..], "store:p%40ss"), (&["--auth=token"], "token")] {
         let server = Server::with_flags(flags);
         let url = server.url().replace("://", &format!("://{credentials}@"));
-        connected(&Bus::nats(&NatsOptions::new(url, "test")).await.unwrap()).await;
+        wait_connected(&Bus::nats(&NatsOptions::new(url, "test")).await.unwrap()).await;
     }
     let error = Bus::nats(&NatsOptions::new("nats://store:secret@127.0.0.1:port", "test")).await.unwrap_err();
     assert!(!error.to_string().contains("secret"), "{error}");

@@ -5,8 +5,8 @@ mod unify;
 
 use std::sync::Arc;
 
-pub(crate) use self::literals::patterns;
-use self::unify::{Unifier, most_general, unwrapped};
+pub(crate) use self::literals::check_patterns;
+use self::unify::{Unifier, most_general, strip_optional};
 use crate::ast::{Access, Call, Expr, Fold, Kind, operator};
 use crate::env::Env;
 use crate::function::Function;
@@ -17,8 +17,8 @@ use crate::value::Value;
 /// Annotates every node of `expr` with its type, and every call with its function.
 pub(crate) fn check(env: &Env, source: &str, expr: &mut Expr) -> Result<(), Issues> {
     let mut checker = Checker { env, scopes: Vec::new(), types: Unifier::default(), issues: Issues::new(source) };
-    checker.expr(expr);
-    checker.close(expr);
+    checker.check_expr(expr);
+    checker.finalize_types(expr);
     if checker.types.exceeded_limit() {
         checker.issues.add_general("expression is too complex: its types are too large");
     }
@@ -38,23 +38,23 @@ struct Checker<'e> {
 
 impl Checker<'_> {
     /// Substitutes the inferred types into `expr` and its descendants.
-    fn close(&self, expr: &mut Expr) {
+    fn finalize_types(&self, expr: &mut Expr) {
         expr.ty = self.types.resolve(&expr.ty, true);
         match &mut expr.kind {
             Kind::Literal(_) | Kind::Ident(_) => {}
-            Kind::Select { operand, .. } => self.close(operand),
+            Kind::Select { operand, .. } => self.finalize_types(operand),
             Kind::Call(call) => {
-                call.target.as_deref_mut().into_iter().chain(&mut call.args).for_each(|arg| self.close(arg));
+                call.target.as_deref_mut().into_iter().chain(&mut call.args).for_each(|arg| self.finalize_types(arg));
             }
-            Kind::List(items) => items.iter_mut().for_each(|item| self.close(&mut item.value)),
+            Kind::List(items) => items.iter_mut().for_each(|item| self.finalize_types(&mut item.value)),
             Kind::Map(entries) => entries.iter_mut().for_each(|entry| {
-                self.close(&mut entry.key);
-                self.close(&mut entry.value);
+                self.finalize_types(&mut entry.key);
+                self.finalize_types(&mut entry.value);
             }),
-            Kind::Struct { fields, .. } => fields.iter_mut().for_each(|field| self.close(&mut field.value)),
+            Kind::Struct { fields, .. } => fields.iter_mut().for_each(|field| self.finalize_types(&mut field.value)),
             Kind::Fold(fold) => {
                 let Fold { range, init, condition, step, result, .. } = fold.as_mut();
-                [range, init, condition, step, result].into_iter().for_each(|part| self.close(part));
+                [range, init, condition, step, result].into_iter().for_each(|part| self.finalize_types(part));
             }
         }
     }
@@ -63,90 +63,90 @@ impl Checker<'_> {
         self.types.assignable([(from, to)])
     }
 
-    fn mismatch(&mut self, at: u32, expected: &Type, found: &Type) {
+    fn report_mismatch(&mut self, at: u32, expected: &Type, found: &Type) {
         self.issues.add(at, format!("expected type '{expected}' but found '{found}'"));
     }
 
-    fn undeclared(&mut self, at: u32, name: &str) -> Type {
+    fn report_undeclared(&mut self, at: u32, name: &str) -> Type {
         self.issues.add(at, format!("undeclared reference to '{name}' (in container '')"));
         Type::Error
     }
 
     /// The type of a variable of a loop or of the environment.
-    fn variable(&self, name: &str) -> Option<Type> {
+    fn variable_type(&self, name: &str) -> Option<Type> {
         match name.strip_prefix('.') {
             Some(name) => self.env.variable_type(name),
-            None => match self.scopes.iter().rev().find(|(known, _)| &**known == name) {
+            None => match self.scopes.iter().rev().find(|(declared, _)| &**declared == name) {
                 Some((_, ty)) => Some(ty.clone()),
                 None => self.env.variable_type(name),
             },
         }
     }
 
-    fn expr(&mut self, expr: &mut Expr) {
-        let at = expr.at;
-        if let Some(name) = self.qualified(expr) {
-            expr.kind = Kind::Ident(name.into());
+    fn check_expr(&mut self, check_expr: &mut Expr) {
+        let at = check_expr.at;
+        if let Some(name) = self.qualified_variable(check_expr) {
+            check_expr.kind = Kind::Ident(name.into());
         }
-        expr.ty = match &mut expr.kind {
+        check_expr.ty = match &mut check_expr.kind {
             Kind::Literal(value) => value.type_of(),
-            Kind::Ident(name) => match self.variable(name) {
+            Kind::Ident(name) => match self.variable_type(name) {
                 Some(ty) => ty,
                 None => match named_type(name.trim_start_matches('.')) {
                     Some(ty) => {
-                        let of = Type::type_of(ty.clone());
-                        expr.kind = Kind::Literal(Value::Type(ty));
-                        of
+                        let meta_type = Type::type_of(ty.clone());
+                        check_expr.kind = Kind::Literal(Value::Type(ty));
+                        meta_type
                     }
                     None => {
                         let name = name.clone();
-                        self.undeclared(at, &name)
+                        self.report_undeclared(at, &name)
                     }
                 },
             },
-            Kind::Select { operand, field, how } => {
-                self.expr(operand);
-                if let Some(escaped) = self.escaped(&operand.ty, field) {
+            Kind::Select { operand, field, access } => {
+                self.check_expr(operand);
+                if let Some(escaped) = self.escaped_field(&operand.ty, field) {
                     *field = escaped.into();
                 }
-                let selected = self.selected(at, &operand.ty, field, *how);
-                if *how == Access::Has { Type::Bool } else { selected }
+                let field_type = self.select_type(at, &operand.ty, field, *access);
+                if *access == Access::Has { Type::Bool } else { field_type }
             }
-            Kind::Call(call) => self.call(at, call),
+            Kind::Call(call) => self.check_call(at, call),
             Kind::List(items) => {
-                let mut of: Option<Type> = None;
+                let mut item_type: Option<Type> = None;
                 for item in items {
-                    self.expr(&mut item.value);
-                    let ty = self.present(&item.value, item.optional);
-                    of = Some(self.joined(of, ty));
+                    self.check_expr(&mut item.value);
+                    let ty = self.entry_type(&item.value, item.optional);
+                    item_type = Some(self.join_types(item_type, ty));
                 }
-                Type::list(of.unwrap_or_else(|| self.types.open()))
+                Type::list(item_type.unwrap_or_else(|| self.types.fresh_var()))
             }
             Kind::Map(entries) => {
-                let mut of: (Option<Type>, Option<Type>) = (None, None);
+                let mut entry_types: (Option<Type>, Option<Type>) = (None, None);
                 for entry in entries {
-                    self.expr(&mut entry.key);
-                    of.0 = Some(self.joined(of.0, entry.key.ty.clone()));
-                    self.expr(&mut entry.value);
-                    let ty = self.present(&entry.value, entry.optional);
-                    of.1 = Some(self.joined(of.1, ty));
+                    self.check_expr(&mut entry.key);
+                    entry_types.0 = Some(self.join_types(entry_types.0, entry.key.ty.clone()));
+                    self.check_expr(&mut entry.value);
+                    let ty = self.entry_type(&entry.value, entry.optional);
+                    entry_types.1 = Some(self.join_types(entry_types.1, ty));
                 }
-                let key = match of.0 {
-                    Some(key) => self.types.flat(&key).unwrap_or(key),
-                    None => self.types.open(),
+                let key = match entry_types.0 {
+                    Some(key) => self.types.erase_elements(&key).unwrap_or(key),
+                    None => self.types.fresh_var(),
                 };
-                Type::map(key, of.1.unwrap_or_else(|| self.types.open()))
+                Type::map(key, entry_types.1.unwrap_or_else(|| self.types.fresh_var()))
             }
-            Kind::Struct { .. } => self.object(expr),
-            Kind::Fold(fold) => self.fold(fold),
+            Kind::Struct { .. } => self.check_struct(check_expr),
+            Kind::Fold(fold) => self.check_fold(fold),
         };
     }
 
     /// The dotted name of a selection chain, if it names a variable: `authorizer.requestResource`.
-    fn qualified(&self, expr: &Expr) -> Option<String> {
+    fn qualified_variable(&self, expr: &Expr) -> Option<String> {
         let mut parts = Vec::new();
         let mut node = expr;
-        while let Kind::Select { operand, field, how: Access::Value } = &node.kind {
+        while let Kind::Select { operand, field, access: Access::Value } = &node.kind {
             parts.push(&**field);
             node = operand;
         }
@@ -157,17 +157,17 @@ impl Checker<'_> {
         parts.push(first);
         parts.reverse();
         let name = parts.join(".");
-        let plain = name.trim_start_matches('.');
-        (self.env.variable_type(plain).is_some() || named_type(plain).is_some()).then_some(name)
+        let unprefixed = name.trim_start_matches('.');
+        (self.env.variable_type(unprefixed).is_some() || named_type(unprefixed).is_some()).then_some(name)
     }
 
     /// The type of a field of a value.
-    fn selected(&mut self, at: u32, operand: &Type, field: &str, how: Access) -> Type {
+    fn select_type(&mut self, at: u32, operand: &Type, field: &str, access: Access) -> Type {
         let operand = self.types.resolve(operand, false);
-        let (target, optional) = unwrapped(&operand);
+        let (target, optional) = strip_optional(&operand);
         let result = match target {
             Type::Map(_, value) => (**value).clone(),
-            Type::Object(object) => self.field(at, object, field),
+            Type::Object(object) => self.field_type(at, object, field),
             Type::Param(_) => {
                 self.assignable(&Type::Dyn, target);
                 Type::Dyn
@@ -178,100 +178,100 @@ impl Checker<'_> {
                 Type::Dyn
             }
         };
-        let result = if optional || how == Access::Optional { Type::optional(result) } else { result };
+        let result = if optional || access == Access::Optional { Type::optional(result) } else { result };
         self.types.resolve(&result, false)
     }
 
     /// The escaped name of a field that is a reserved word. Since Kubernetes 1.31, `self.namespace` means
     /// `self.__namespace__`.
-    fn escaped(&mut self, operand: &Type, field: &str) -> Option<String> {
+    fn escaped_field(&mut self, operand: &Type, field: &str) -> Option<String> {
         let escaped = crate::is_keyword(field).then(|| crate::escape(field))??;
         let operand = self.types.resolve(operand, false);
-        let (Type::Object(object), _) = unwrapped(&operand) else { return None };
+        let (Type::Object(object), _) = strip_optional(&operand) else { return None };
         (!object.fields.contains_key(field) && object.fields.contains_key(escaped.as_str())).then_some(escaped)
     }
 
-    fn field(&mut self, at: u32, object: &Arc<ObjectType>, field: &str) -> Type {
-        object.field(field).unwrap_or_else(|| {
-            self.issues.add(at, format!("undefined field '{field}'"));
+    fn field_type(&mut self, at: u32, object: &Arc<ObjectType>, field_type: &str) -> Type {
+        object.field(field_type).unwrap_or_else(|| {
+            self.issues.add(at, format!("undefined field '{field_type}'"));
             Type::Error
         })
     }
 
     /// The type of a value in a list, map or object literal; for an optional entry, the wrapped type.
-    fn present(&mut self, value: &Expr, optional: bool) -> Type {
+    fn entry_type(&mut self, value: &Expr, optional: bool) -> Type {
         if !optional {
             return value.ty.clone();
         }
-        let (inside, is_optional) = unwrapped(&value.ty);
-        if !is_optional && !inside.is_dyn() {
-            self.mismatch(value.at, &Type::optional(inside.clone()), inside);
+        let (inner, is_optional) = strip_optional(&value.ty);
+        if !is_optional && !inner.is_dyn() {
+            self.report_mismatch(value.at, &Type::optional(inner.clone()), inner);
         }
-        inside.clone()
+        inner.clone()
     }
 
-    /// Joins the element type so far, `before`, with the next element's type.
-    fn joined(&mut self, before: Option<Type>, next: Type) -> Type {
-        let Some(before) = before else { return next };
-        if self.assignable(&before, &next) { most_general(&before, &next).clone() } else { Type::Dyn }
+    /// Joins the element type so far, `current`, with the next element's type.
+    fn join_types(&mut self, current: Option<Type>, next: Type) -> Type {
+        let Some(current) = current else { return next };
+        if self.assignable(&current, &next) { most_general(&current, &next).clone() } else { Type::Dyn }
     }
 
-    fn object(&mut self, expr: &mut Expr) -> Type {
+    fn check_struct(&mut self, expr: &mut Expr) -> Type {
         let at = expr.at;
-        let Kind::Struct { name, fields, of } = &mut expr.kind else { return Type::Error };
-        let plain = name.trim_start_matches('.');
-        let Some(object) = self.env.object_type(plain) else {
-            if let Some(ty) = named_type(plain) {
+        let Kind::Struct { name, fields, object_type: of } = &mut expr.kind else { return Type::Error };
+        let unprefixed = name.trim_start_matches('.');
+        let Some(object) = self.env.object_type(unprefixed) else {
+            if let Some(ty) = named_type(unprefixed) {
                 self.issues.add(at, format!("'{}' is not a message type", ty.name()));
                 return Type::Error;
             }
             let name = name.clone();
-            return self.undeclared(at, &name);
+            return self.report_undeclared(at, &name);
         };
         for field in fields {
-            self.expr(&mut field.value);
-            let wanted = self.field(field.at, &object, &field.name);
-            let found = self.present(&field.value, field.optional);
-            if !self.assignable(&wanted, &found) {
-                let what =
-                    format!("expected type of field '{}' is '{wanted}' but provided type is '{found}'", field.name);
-                self.issues.add(field.at, what);
+            self.check_expr(&mut field.value);
+            let expected = self.field_type(field.at, &object, &field.name);
+            let found = self.entry_type(&field.value, field.optional);
+            if !self.assignable(&expected, &found) {
+                let message =
+                    format!("expected type of field '{}' is '{expected}' but provided type is '{found}'", field.name);
+                self.issues.add(field.at, message);
             }
         }
         *of = Some(object.clone());
         Type::Object(object)
     }
 
-    fn call(&mut self, at: u32, call: &mut Call) -> Type {
-        for arg in &mut call.args {
-            self.expr(arg);
+    fn check_call(&mut self, at: u32, check_call: &mut Call) -> Type {
+        for arg in &mut check_call.args {
+            self.check_expr(arg);
         }
-        if let Some(target) = &mut call.target {
-            let whole = spelled(target).map(|prefix| format!("{prefix}.{}", call.function));
-            match whole.and_then(|name| self.env.function(&name)) {
+        if let Some(target) = &mut check_call.target {
+            let qualified_name = dotted_name(target).map(|prefix| format!("{prefix}.{}", check_call.function));
+            match qualified_name.and_then(|name| self.env.function(&name)) {
                 Some(function) => {
-                    call.target = None;
-                    return self.overload(at, call, &function);
+                    check_call.target = None;
+                    return self.resolve_overload(at, check_call, &function);
                 }
-                None => self.expr(target),
+                None => self.check_expr(target),
             }
         }
-        match self.env.function(call.function.trim_start_matches('.')) {
-            Some(function) => self.overload(at, call, &function),
+        match self.env.function(check_call.function.trim_start_matches('.')) {
+            Some(function) => self.resolve_overload(at, check_call, &function),
             None => {
-                let name = call.function.clone();
-                self.undeclared(at, &name)
+                let name = check_call.function.clone();
+                self.report_undeclared(at, &name)
             }
         }
     }
 
     /// The result type of a call of `function`, from the overloads that accept its arguments.
-    fn overload(&mut self, at: u32, call: &mut Call, function: &Arc<Function>) -> Type {
+    fn resolve_overload(&mut self, at: u32, call: &mut Call, function: &Arc<Function>) -> Type {
         if matches!(function.name, operator::AND | operator::OR) {
             let mut result = Type::Bool;
             for arg in &call.args {
                 if !self.assignable(&arg.ty, &Type::Bool) {
-                    self.mismatch(arg.at, &Type::Bool, &arg.ty);
+                    self.report_mismatch(arg.at, &Type::Bool, &arg.ty);
                     result = Type::Error;
                 }
             }
@@ -279,22 +279,22 @@ impl Checker<'_> {
             return result;
         }
         let args: Vec<Type> = call.target.as_deref().into_iter().chain(&call.args).map(|arg| arg.ty.clone()).collect();
-        let (mut fitting, mut result) = (Vec::new(), None);
+        let (mut matching, mut result) = (Vec::new(), None);
         for (i, overload) in function.overloads.iter().enumerate() {
             if overload.member != call.target.is_some() || overload.params.len() != args.len() {
                 continue;
             }
-            let mut fresh = Vec::new();
-            let params: Vec<Type> = overload.params.iter().map(|ty| self.instance(ty, &mut fresh)).collect();
-            let gives = self.instance(&overload.result, &mut fresh);
+            let mut type_vars = Vec::new();
+            let params: Vec<Type> = overload.params.iter().map(|ty| self.instantiate(ty, &mut type_vars)).collect();
+            let return_type = self.instantiate(&overload.result, &mut type_vars);
             if !self.types.assignable(args.iter().zip(&params)) {
                 continue;
             }
-            fitting.push(i);
-            let gives = self.types.resolve(&gives, false);
+            matching.push(i);
+            let return_type = self.types.resolve(&return_type, false);
             result = Some(match result {
-                None => gives,
-                Some(before) if before == Type::Dyn || before == gives => before,
+                None => return_type,
+                Some(previous) if previous == Type::Dyn || previous == return_type => previous,
                 Some(_) => Type::Dyn,
             });
         }
@@ -304,41 +304,41 @@ impl Checker<'_> {
                 (Some(_), Some((target, rest))) => format!("{target}.({})", rest.join(", ")),
                 _ => format!("({})", types.join(", ")),
             };
-            let what = format!("found no matching overload for '{}' applied to '{signature}'", function.name);
-            self.issues.add(at, what);
+            let message = format!("found no matching overload for '{}' applied to '{signature}'", function.name);
+            self.issues.add(at, message);
             return Type::Error;
         };
-        call.resolved = Some((function.clone(), fitting));
+        call.resolved = Some((function.clone(), matching));
         result
     }
 
     /// Instantiates a signature's type with a fresh type variable for each type parameter.
-    fn instance(&mut self, ty: &Type, fresh: &mut Vec<(Arc<str>, Type)>) -> Type {
+    fn instantiate(&mut self, ty: &Type, type_vars: &mut Vec<(Arc<str>, Type)>) -> Type {
         match ty {
-            Type::Param(name) => match fresh.iter().find(|(known, _)| known == name) {
-                Some((_, open)) => open.clone(),
+            Type::Param(name) => match type_vars.iter().find(|(declared, _)| declared == name) {
+                Some((_, type_var)) => type_var.clone(),
                 None => {
-                    let open = self.types.open();
-                    fresh.push((name.clone(), open.clone()));
-                    open
+                    let type_var = self.types.fresh_var();
+                    type_vars.push((name.clone(), type_var.clone()));
+                    type_var
                 }
             },
-            Type::List(item) => Type::list(self.instance(item, fresh)),
-            Type::Map(key, value) => Type::map(self.instance(key, fresh), self.instance(value, fresh)),
-            Type::Type(Some(of)) => Type::type_of(self.instance(of, fresh)),
+            Type::List(item) => Type::list(self.instantiate(item, type_vars)),
+            Type::Map(key, value) => Type::map(self.instantiate(key, type_vars), self.instantiate(value, type_vars)),
+            Type::Type(Some(inner)) => Type::type_of(self.instantiate(inner, type_vars)),
             Type::Opaque(name, parameters) if !parameters.is_empty() => {
-                Type::Opaque(name, parameters.iter().map(|parameter| self.instance(parameter, fresh)).collect())
+                Type::Opaque(name, parameters.iter().map(|parameter| self.instantiate(parameter, type_vars)).collect())
             }
             _ => ty.clone(),
         }
     }
 
-    fn fold(&mut self, fold: &mut Fold) -> Type {
-        self.expr(&mut fold.range);
-        self.expr(&mut fold.init);
-        let range = self.types.resolve(&fold.range.ty, false);
+    fn check_fold(&mut self, check_fold: &mut Fold) -> Type {
+        self.check_expr(&mut check_fold.range);
+        self.check_expr(&mut check_fold.init);
+        let range = self.types.resolve(&check_fold.range.ty, false);
         let (first, second) = match &range {
-            Type::List(item) if fold.second.is_some() => (Type::Int, (**item).clone()),
+            Type::List(item) if check_fold.second.is_some() => (Type::Int, (**item).clone()),
             Type::List(item) => ((**item).clone(), Type::Error),
             Type::Map(key, value) => ((**key).clone(), (**value).clone()),
             Type::Dyn | Type::Error | Type::Param(_) => {
@@ -346,38 +346,38 @@ impl Checker<'_> {
                 (Type::Dyn, Type::Dyn)
             }
             other => {
-                let what = format!(
+                let message = format!(
                     "expression of type '{other}' cannot be range of a comprehension (must be list, map, or dynamic)"
                 );
-                self.issues.add(fold.range.at, what);
+                self.issues.add(check_fold.range.at, message);
                 (Type::Error, Type::Error)
             }
         };
-        let accumulated = fold.init.ty.clone();
-        self.scopes.push((fold.accumulator.clone(), accumulated.clone()));
-        let outside = self.scopes.len();
-        self.scopes.push((fold.variable.clone(), first));
-        if let Some(name) = &fold.second {
+        let accumulator_type = check_fold.init.ty.clone();
+        self.scopes.push((check_fold.accumulator.clone(), accumulator_type.clone()));
+        let outer_len = self.scopes.len();
+        self.scopes.push((check_fold.variable.clone(), first));
+        if let Some(name) = &check_fold.second {
             self.scopes.push((name.clone(), second));
         }
-        for (part, wanted) in [(&mut fold.condition, &Type::Bool), (&mut fold.step, &accumulated)] {
-            self.expr(part);
-            if !self.assignable(wanted, &part.ty) {
-                self.mismatch(part.at, wanted, &part.ty);
+        for (part, expected) in [(&mut check_fold.condition, &Type::Bool), (&mut check_fold.step, &accumulator_type)] {
+            self.check_expr(part);
+            if !self.assignable(expected, &part.ty) {
+                self.report_mismatch(part.at, expected, &part.ty);
             }
         }
-        self.scopes.truncate(outside);
-        self.expr(&mut fold.result);
+        self.scopes.truncate(outer_len);
+        self.check_expr(&mut check_fold.result);
         self.scopes.pop();
-        self.types.resolve(&fold.result.ty, false)
+        self.types.resolve(&check_fold.result.ty, false)
     }
 }
 
 /// The dotted name of a selection chain, such as `a.b`.
-fn spelled(expr: &Expr) -> Option<String> {
+fn dotted_name(expr: &Expr) -> Option<String> {
     match &expr.kind {
         Kind::Ident(name) => Some(name.trim_start_matches('.').to_owned()),
-        Kind::Select { operand, field, how: Access::Value } => Some(format!("{}.{field}", spelled(operand)?)),
+        Kind::Select { operand, field, access: Access::Value } => Some(format!("{}.{field}", dotted_name(operand)?)),
         _ => None,
     }
 }

@@ -12,19 +12,19 @@ const MAX_TYPE_NODES: usize = 1_000_000;
 /// The substitutions of type variables.
 #[derive(Debug, Default)]
 pub(super) struct Unifier {
-    known: HashMap<Arc<str>, Type>,
+    substitutions: HashMap<Arc<str>, Type>,
     /// The previous value of each change, so that an attempt can be rolled back.
     journal: Vec<(Arc<str>, Option<Type>)>,
-    fresh: usize,
+    next_var: usize,
     /// The number of type nodes built so far.
-    made: Cell<usize>,
+    nodes_built: Cell<usize>,
 }
 
 impl Unifier {
     /// A fresh type variable.
-    pub(super) fn open(&mut self) -> Type {
-        let name = format!("_var{}", self.fresh);
-        self.fresh += 1;
+    pub(super) fn fresh_var(&mut self) -> Type {
+        let name = format!("_var{}", self.next_var);
+        self.next_var += 1;
         Type::param(&name)
     }
 
@@ -34,69 +34,70 @@ impl Unifier {
         if pairs.into_iter().all(|(from, to)| self.is_assignable(from, to)) {
             return true;
         }
-        while let Some((name, before)) = self.journal.pop() {
-            match before {
-                Some(before) => self.known.insert(name, before),
-                None => self.known.remove(&name),
+        while let Some((name, previous)) = self.journal.pop() {
+            match previous {
+                Some(previous) => self.substitutions.insert(name, previous),
+                None => self.substitutions.remove(&name),
             };
         }
         false
     }
 
-    /// Applies the substitutions to `ty`. With `close`, unbound variables become `dyn`.
-    pub(super) fn resolve(&self, ty: &Type, close: bool) -> Type {
-        self.changed(ty, close).unwrap_or_else(|| ty.clone())
+    /// Applies the substitutions to `ty`. With `finalize`, unbound variables become `dyn`.
+    pub(super) fn resolve(&self, ty: &Type, finalize: bool) -> Type {
+        self.substitute(ty, finalize).unwrap_or_else(|| ty.clone())
     }
 
     /// Whether the types exceeded the size limit, leaving some unresolved.
     pub(super) fn exceeded_limit(&self) -> bool {
-        self.made.get() > MAX_TYPE_NODES
+        self.nodes_built.get() > MAX_TYPE_NODES
     }
 
     /// Like [`Self::resolve`], but returns `None` if nothing changes, so that the type stays shared. Macros can repeat
     /// an expression with a large type a hundred thousand times.
-    fn changed(&self, ty: &Type, close: bool) -> Option<Type> {
+    fn substitute(&self, ty: &Type, finalize: bool) -> Option<Type> {
         if self.exceeded_limit() {
             return None;
         }
-        let made = match ty {
+        let substituted = match ty {
             Type::Param(name) => {
-                return match self.known.get(name) {
-                    Some(known) => Some(self.resolve(known, close)),
-                    None => close.then_some(Type::Dyn),
+                return match self.substitutions.get(name) {
+                    Some(bound) => Some(self.resolve(bound, finalize)),
+                    None => finalize.then_some(Type::Dyn),
                 };
             }
-            Type::List(item) => Type::list(self.changed(item, close)?),
+            Type::List(item) => Type::list(self.substitute(item, finalize)?),
             Type::Map(key, value) => {
-                let flat = self.flat(key).filter(|flat| *flat != **key);
-                let changed = (flat.or_else(|| self.changed(key, close)), self.changed(value, close));
+                let erased = self.erase_elements(key).filter(|erased| *erased != **key);
+                let changed = (erased.or_else(|| self.substitute(key, finalize)), self.substitute(value, finalize));
                 if let (None, None) = changed {
                     return None;
                 }
                 Type::map(changed.0.unwrap_or_else(|| (**key).clone()), changed.1.unwrap_or_else(|| (**value).clone()))
             }
-            Type::Type(Some(of)) => Type::type_of(self.changed(of, close)?),
+            Type::Type(Some(inner)) => Type::type_of(self.substitute(inner, finalize)?),
             Type::Opaque(name, parameters) => {
-                let changed: Vec<Option<Type>> = parameters.iter().map(|of| self.changed(of, close)).collect();
+                let changed: Vec<Option<Type>> =
+                    parameters.iter().map(|inner| self.substitute(inner, finalize)).collect();
                 if changed.iter().all(Option::is_none) {
                     return None;
                 }
-                let all = changed.into_iter().zip(parameters.iter());
-                Type::Opaque(name, all.map(|(changed, of)| changed.unwrap_or_else(|| of.clone())).collect())
+                let pairs = changed.into_iter().zip(parameters.iter());
+                Type::Opaque(name, pairs.map(|(changed, inner)| changed.unwrap_or_else(|| inner.clone())).collect())
             }
             _ => return None,
         };
-        self.made.set(self.made.get() + 1);
-        Some(made)
+        self.nodes_built.set(self.nodes_built.get() + 1);
+        Some(substituted)
     }
 
     /// For a container type, returns it without its element types; `None` for other types.
     ///
     /// Containers are never keys at run time, and a key type is never inspected further. Without this, the type of `{a:
     /// a}`, where `a` is another such map, would double at each level.
-    pub(super) fn flat(&self, ty: &Type) -> Option<Type> {
+    pub(super) fn erase_elements(&self, ty: &Type) -> Option<Type> {
         match ty {
-            Type::Param(name) => self.flat(self.known.get(name)?),
+            Type::Param(name) => self.erase_elements(self.substitutions.get(name)?),
             Type::List(_) => Some(Type::list(Type::Dyn)),
             Type::Map(..) => Some(Type::map(Type::Dyn, Type::Dyn)),
             Type::Type(Some(_)) => Some(Type::type_of(Type::Dyn)),
@@ -107,29 +108,29 @@ impl Unifier {
         }
     }
 
-    fn learn(&mut self, name: &Arc<str>, ty: Type) {
-        let before = self.known.insert(name.clone(), ty);
-        self.journal.push((name.clone(), before));
+    fn bind(&mut self, name: &Arc<str>, ty: Type) {
+        let previous = self.substitutions.insert(name.clone(), ty);
+        self.journal.push((name.clone(), previous));
     }
 
     fn is_assignable(&mut self, from: &Type, to: &Type) -> bool {
         if let Type::Param(name) = to {
             match self.try_bind(from, to, name) {
-                Fit::Yes => return true,
-                Fit::KnownOtherwise => return false,
-                Fit::No => {}
+                BindResult::Bound => return true,
+                BindResult::Conflict => return false,
+                BindResult::Occurs => {}
             }
         }
         if let Type::Param(name) = from {
-            return self.try_bind(to, from, name) == Fit::Yes;
+            return self.try_bind(to, from, name) == BindResult::Bound;
         }
         match (from, to) {
             (a, b) if a.is_dyn_or_error() || b.is_dyn_or_error() => true,
-            (Type::Null, other) | (other, Type::Null) => nullable(other),
+            (Type::Null, other) | (other, Type::Null) => is_nullable(other),
             (Type::Type(_), Type::Type(_)) => true,
             (Type::List(a), Type::List(b)) => self.is_assignable(a, b),
             (Type::Map(a, x), Type::Map(b, y)) => {
-                let keys = match (self.flat(a), self.flat(b)) {
+                let keys = match (self.erase_elements(a), self.erase_elements(b)) {
                     (Some(a), Some(b)) => self.is_assignable(&a, &b),
                     _ => self.is_assignable(a, b),
                 };
@@ -143,58 +144,59 @@ impl Unifier {
     }
 
     /// Whether the type parameter `param`, called `name`, can be bound to `ty`.
-    fn try_bind(&mut self, ty: &Type, param: &Type, name: &Arc<str>) -> Fit {
+    fn try_bind(&mut self, ty: &Type, param: &Type, name: &Arc<str>) -> BindResult {
         if ty == param {
-            return Fit::Yes;
+            return BindResult::Bound;
         }
-        let Some(known) = self.known.get(name).cloned() else {
-            if !self.free_of(param, ty) {
-                return Fit::No;
+        let Some(bound) = self.substitutions.get(name).cloned() else {
+            if !self.is_absent_from(param, ty) {
+                return BindResult::Occurs;
             }
-            self.learn(name, ty.clone());
-            return Fit::Yes;
+            self.bind(name, ty.clone());
+            return BindResult::Bound;
         };
-        if *ty == known {
-            return Fit::Yes;
+        if *ty == bound {
+            return BindResult::Bound;
         }
-        if !self.is_assignable(ty, &known) {
-            return Fit::KnownOtherwise;
+        if !self.is_assignable(ty, &bound) {
+            return BindResult::Conflict;
         }
-        let general = most_general(ty, &known).clone();
-        if self.free_of(param, &general) {
-            self.learn(name, general);
+        let general = most_general(ty, &bound).clone();
+        if self.is_absent_from(param, &general) {
+            self.bind(name, general);
         }
-        Fit::Yes
+        BindResult::Bound
     }
 
     /// The occurs check: whether `param` does not appear in `ty`.
-    fn free_of(&self, param: &Type, ty: &Type) -> bool {
+    fn is_absent_from(&self, param: &Type, ty: &Type) -> bool {
         if param == ty {
             return false;
         }
         match ty {
-            Type::Param(name) => self.known.get(name).is_none_or(|known| self.free_of(param, known)),
-            Type::List(item) | Type::Type(Some(item)) => self.free_of(param, item),
+            Type::Param(name) => self.substitutions.get(name).is_none_or(|bound| self.is_absent_from(param, bound)),
+            Type::List(item) | Type::Type(Some(item)) => self.is_absent_from(param, item),
             Type::Map(key, value) => {
-                (self.flat(key).is_some() || self.free_of(param, key)) && self.free_of(param, value)
+                (self.erase_elements(key).is_some() || self.is_absent_from(param, key))
+                    && self.is_absent_from(param, value)
             }
-            Type::Opaque(_, parameters) => parameters.iter().all(|parameter| self.free_of(param, parameter)),
+            Type::Opaque(_, parameters) => parameters.iter().all(|parameter| self.is_absent_from(param, parameter)),
             _ => true,
         }
     }
 }
 
-/// Whether a type parameter can be bound to a type.
+/// The outcome of binding a type parameter to a type.
 #[derive(PartialEq, Eq)]
-enum Fit {
-    Yes,
-    No,
+enum BindResult {
+    Bound,
+    Occurs,
     /// It is already bound to another type.
-    KnownOtherwise,
+    Conflict,
 }
 
 /// Whether `null` is assignable to this type.
-fn nullable(ty: &Type) -> bool {
+fn is_nullable(ty: &Type) -> bool {
     matches!(ty, Type::Null | Type::Opaque(..) | Type::Object(_) | Type::Duration | Type::Timestamp)
 }
 
@@ -218,8 +220,8 @@ fn is_less_specific(a: &Type, b: &Type) -> bool {
 }
 
 /// Unwraps an optional type, and returns whether it was optional.
-pub(super) fn unwrapped(ty: &Type) -> (&Type, bool) {
-    ty.unwrap_optional().map_or((ty, false), |of| (of, true))
+pub(super) fn strip_optional(ty: &Type) -> (&Type, bool) {
+    ty.unwrap_optional().map_or((ty, false), |inner| (inner, true))
 }
 
 #[cfg(test)]
@@ -227,11 +229,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_type_that_is_known_is_shared() {
+    fn resolved_type_stays_shared() {
         let types = Unifier::default();
-        let known = Type::list(Type::map(Type::list(Type::Dyn), Type::optional(Type::Int)));
-        let resolved = types.resolve(&known, true);
-        let (Type::List(before), Type::List(after)) = (&known, &resolved) else { panic!("{resolved}") };
-        assert!(Arc::ptr_eq(before, after));
+        let resolved_type = Type::list(Type::map(Type::list(Type::Dyn), Type::optional(Type::Int)));
+        let resolved = types.resolve(&resolved_type, true);
+        let (Type::List(previous), Type::List(after)) = (&resolved_type, &resolved) else { panic!("{resolved}") };
+        assert!(Arc::ptr_eq(previous, after));
     }
 }

@@ -4,14 +4,14 @@ use jiff::Timestamp;
 use trireme_machinery::go;
 
 use crate::error::Error;
-use crate::function::{Function, price};
+use crate::function::{Function, cost};
 use crate::meter::Meter;
 use crate::types::Type;
-use crate::value::{Value, seconds};
+use crate::value::{Value, format_seconds};
 
 pub(super) fn functions() -> Vec<Function> {
     let a = || Type::param("A");
-    let to = |name, result: &Type, from: &[Type], body| {
+    let conversion = |name, result: &Type, from: &[Type], body| {
         from.iter()
             .fold(Function::new(name), |function, ty| function.global(std::slice::from_ref(ty), result.clone(), body))
     };
@@ -21,48 +21,48 @@ pub(super) fn functions() -> Vec<Function> {
             [value] => Ok(Value::Type(value.type_of())),
             _ => Err(Error::no_such_overload()),
         }),
-        Function::new("dyn").global(&[a()], Type::Dyn, same),
-        to("bool", &Bool, &[Bool, String], |args, _| match args {
+        Function::new("dyn").global(&[a()], Type::Dyn, identity),
+        conversion("bool", &Bool, &[Bool, String], |args, _| match args {
             [Value::String(text)] => match &**text {
                 "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(Value::Bool(true)),
                 "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(Value::Bool(false)),
                 _ => Err(Error::conversion("string", "bool")),
             },
-            _ => one(args),
+            _ => first_arg(args),
         }),
         Function::new("bytes")
-            .global(&[Bytes], Bytes, same)
+            .global(&[Bytes], Bytes, identity)
             .global(&[String], Bytes, |args, _| match args {
                 [Value::String(text)] => Ok(Value::Bytes(text.as_bytes().into())),
                 _ => Err(Error::no_such_overload()),
             })
-            .priced(|sizes| price::traverse(sizes.first().copied().unwrap_or(1)))
-            .sized(|sizes| sizes.first().copied().unwrap_or(1).saturating_mul(4)),
-        to("double", &Double, &[Double, Int, Uint, String], double),
-        to("int", &Int, &[Int, Double, Duration, String, Timestamp, Uint], int),
-        to("uint", &Uint, &[Uint, Double, Int, String], uint),
-        to("duration", &Duration, &[Duration, String], |args, _| match args {
-            [Value::String(text)] => super::duration(text).map(Value::Duration),
-            _ => one(args),
+            .with_cost(|sizes| cost::traverse(sizes.first().copied().unwrap_or(1)))
+            .with_result_size(|sizes| sizes.first().copied().unwrap_or(1).saturating_mul(4)),
+        conversion("double", &Double, &[Double, Int, Uint, String], to_double),
+        conversion("int", &Int, &[Int, Double, Duration, String, Timestamp, Uint], to_int),
+        conversion("uint", &Uint, &[Uint, Double, Int, String], to_uint),
+        conversion("duration", &Duration, &[Duration, String], |args, _| match args {
+            [Value::String(text)] => super::parse_duration(text).map(Value::Duration),
+            _ => first_arg(args),
         }),
-        to("timestamp", &Timestamp, &[Timestamp, Int, String], |args, _| match args {
-            [Value::String(text)] => super::timestamp(text).map(Value::Timestamp),
+        conversion("timestamp", &Timestamp, &[Timestamp, Int, String], |args, _| match args {
+            [Value::String(text)] => super::parse_timestamp(text).map(Value::Timestamp),
             [Value::Int(seconds)] => from_seconds(*seconds),
-            _ => one(args),
+            _ => first_arg(args),
         }),
-        to("string", &String, &[String, Bool, Double, Duration, Int, Timestamp, Uint], text)
-            .global(&[Bytes], String, text)
-            .priced(|sizes| price::traverse(sizes.first().copied().unwrap_or(1)))
-            .sized(|sizes| sizes.first().copied().unwrap_or(1)),
+        conversion("string", &String, &[String, Bool, Double, Duration, Int, Timestamp, Uint], to_string)
+            .global(&[Bytes], String, to_string)
+            .with_cost(|sizes| cost::traverse(sizes.first().copied().unwrap_or(1)))
+            .with_result_size(|sizes| sizes.first().copied().unwrap_or(1)),
     ]
 }
 
-fn same(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
-    one(args)
+fn identity(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+    first_arg(args)
 }
 
 /// Returns the argument unchanged.
-fn one(args: &[Value]) -> Result<Value, Error> {
+fn first_arg(args: &[Value]) -> Result<Value, Error> {
     args.first().cloned().ok_or_else(Error::no_such_overload)
 }
 
@@ -74,16 +74,16 @@ fn from_seconds(seconds: i64) -> Result<Value, Error> {
         .ok_or_else(|| Error::evaluate("timestamp overflow"))
 }
 
-fn double(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+fn to_double(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     match args {
         [Value::Int(value)] => Ok(Value::Double(*value as f64)),
         [Value::Uint(value)] => Ok(Value::Double(*value as f64)),
         [Value::String(text)] => text.parse().map(Value::Double).map_err(|_| Error::conversion("string", "double")),
-        _ => one(args),
+        _ => first_arg(args),
     }
 }
 
-fn int(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+fn to_int(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     let overflow = || Error::evaluate("integer overflow");
     match args {
         // The bounds are excluded, since as doubles they are no longer exact 64-bit integers.
@@ -93,31 +93,31 @@ fn int(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
         [Value::String(text)] => text.parse().map(Value::Int).map_err(|_| Error::conversion("string", "int")),
         [Value::Timestamp(at)] => Ok(Value::Int(at.as_second())),
         [Value::Duration(nanoseconds)] => Ok(Value::Int(*nanoseconds)),
-        _ => one(args),
+        _ => first_arg(args),
     }
 }
 
-fn uint(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+fn to_uint(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     let overflow = || Error::evaluate("unsigned integer overflow");
     match args {
         [Value::Double(value)] if *value >= 0.0 && *value < 2f64.powi(64) => Ok(Value::Uint(*value as u64)),
         [Value::Double(_)] => Err(overflow()),
         [Value::Int(value)] => u64::try_from(*value).map(Value::Uint).map_err(|_| overflow()),
         [Value::String(text)] => text.parse().map(Value::Uint).map_err(|_| Error::conversion("string", "uint")),
-        _ => one(args),
+        _ => first_arg(args),
     }
 }
 
-fn text(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
+fn to_string(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     Ok(Value::string(match args {
         [Value::Bool(value)] => value.to_string(),
         [Value::Int(value)] => value.to_string(),
         [Value::Uint(value)] => value.to_string(),
         [Value::Double(value)] => go::float(*value),
-        [Value::Duration(nanoseconds)] => seconds(*nanoseconds),
+        [Value::Duration(nanoseconds)] => format_seconds(*nanoseconds),
         [Value::Timestamp(at)] => at.to_string(),
         [Value::Bytes(bytes)] => String::from_utf8(bytes.to_vec())
             .map_err(|_| Error::evaluate("invalid UTF-8 in bytes, cannot convert to string"))?,
-        _ => return one(args),
+        _ => return first_arg(args),
     }))
 }

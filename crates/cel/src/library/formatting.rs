@@ -5,15 +5,15 @@ use std::fmt::Write;
 use trireme_machinery::go;
 
 use crate::error::Error;
-use crate::function::{Function, price};
+use crate::function::{Function, cost};
 use crate::meter::Meter;
 use crate::types::Type;
-use crate::value::{Key, Map, Value, seconds};
+use crate::value::{Key, Map, Value, format_seconds};
 
 /// The default precision.
-const DIGITS: usize = 6;
+const DEFAULT_PRECISION: usize = 6;
 /// The maximum precision.
-const MAX_DIGITS: usize = 1000;
+const MAX_PRECISION: usize = 1000;
 
 pub(super) fn functions() -> Vec<Function> {
     let format =
@@ -21,11 +21,11 @@ pub(super) fn functions() -> Vec<Function> {
             &[Type::String, Type::list(Type::Dyn)],
             Type::String,
             |args, meter| match args {
-                [Value::String(format), Value::List(list)] => formatted(format, list.as_slice(), meter),
+                [Value::String(format), Value::List(list)] => format_string(format, list.as_slice(), meter),
                 _ => Err(Error::no_such_overload()),
             },
         );
-    vec![format.priced(|sizes| price::traverse(sizes.first().copied().unwrap_or(1)))]
+    vec![format.with_cost(|sizes| cost::traverse(sizes.first().copied().unwrap_or(1)))]
 }
 
 /// How an argument is formatted.
@@ -74,43 +74,43 @@ pub(crate) fn pieces(format: &str, count: usize) -> impl Iterator<Item = Result<
             return Some(Err(format!("index {index} out of range")));
         }
         index += 1;
-        Some(match read(clause) {
+        Some(match parse_clause(clause) {
             Ok((clause, after)) => {
                 rest = after;
                 Ok(Piece::Argument(index - 1, clause))
             }
-            Err(why) => Err(format!("could not parse formatting clause: {why}")),
+            Err(reason) => Err(format!("could not parse formatting clause: {reason}")),
         })
     })
 }
 
 /// The clause at the start of `text`, and what follows it.
-fn read(text: &str) -> Result<(Clause, &str), String> {
-    let (digits, text) = match text.strip_prefix('.') {
-        None => (DIGITS, text),
+fn parse_clause(text: &str) -> Result<(Clause, &str), String> {
+    let (precision, text) = match text.strip_prefix('.') {
+        None => (DEFAULT_PRECISION, text),
         Some(after) => {
             let end = after.find(|c: char| !c.is_ascii_digit());
             let (number, after) = end
                 .map(|end| after.split_at(end))
                 .ok_or("error while parsing precision: could not find end of precision specifier")?;
-            let digits: usize = number.parse().map_err(|_| {
+            let precision: usize = number.parse().map_err(|_| {
                 let number = go::quote(number);
                 format!("error while parsing precision: error while converting precision to integer: strconv.Atoi: parsing {number}: invalid syntax")
             })?;
-            if digits > MAX_DIGITS {
+            if precision > MAX_PRECISION {
                 return Err(format!(
-                    "error while parsing precision: precision {digits} exceeds maximum allowed precision {MAX_DIGITS}"
+                    "error while parsing precision: precision {precision} exceeds maximum allowed precision {MAX_PRECISION}"
                 ));
             }
-            (digits, after)
+            (precision, after)
         }
     };
     let mut characters = text.chars();
     let clause = match characters.next().unwrap_or_default() {
         's' => Clause::Text,
         'd' => Clause::Decimal,
-        'f' => Clause::Fixed(digits),
-        'e' => Clause::Scientific(digits),
+        'f' => Clause::Fixed(precision),
+        'e' => Clause::Scientific(precision),
         'b' => Clause::Binary,
         'o' => Clause::Octal,
         'x' => Clause::Hexadecimal { upper: false },
@@ -122,9 +122,9 @@ fn read(text: &str) -> Result<(Clause, &str), String> {
 
 impl Clause {
     /// The error if the clause rejects this type; `None` if it accepts it or may do so.
-    pub(crate) fn refuses(self, ty: &Type) -> Option<String> {
+    pub(crate) fn type_error(self, ty: &Type) -> Option<String> {
         use Type::{Bool, Bytes, Double, Dyn, Int, String, Uint};
-        let (takes, what) = match self {
+        let (accepts, message) = match self {
             _ if matches!(ty, Dyn) => return None,
             Self::Text => (
                 !matches!(ty, Type::Object(_) | Type::Opaque(..) | Type::Param(_) | Type::Error),
@@ -141,33 +141,35 @@ impl Clause {
                 "only integers, byte buffers, and strings can be formatted as hex",
             ),
         };
-        (!takes).then(|| format!("error during formatting: {what}, was given {}", ty.name()))
+        (!accepts).then(|| format!("error during formatting: {message}, was given {}", ty.name()))
     }
 
     fn write(self, value: &Value) -> Result<String, String> {
-        let refused = || self.refuses(&value.type_of()).unwrap_or_default();
+        let error = || self.type_error(&value.type_of()).unwrap_or_default();
         Ok(match (self, value) {
-            (Self::Text, value) => text(value).ok_or_else(refused)?,
+            (Self::Text, value) => format_value(value).ok_or_else(error)?,
             (Self::Decimal, Value::Int(value)) => value.to_string(),
             (Self::Decimal, Value::Uint(value)) => value.to_string(),
-            (Self::Fixed(digits), value) => local(number(value).ok_or_else(refused)?, |value| fixed(value, digits)),
-            (Self::Scientific(digits), value) => {
-                local(number(value).ok_or_else(refused)?, |value| scientific(value, digits))
+            (Self::Fixed(precision), value) => {
+                localize(as_number(value).ok_or_else(error)?, |value| fixed(value, precision))
+            }
+            (Self::Scientific(precision), value) => {
+                localize(as_number(value).ok_or_else(error)?, |value| scientific(value, precision))
             }
             (Self::Binary, Value::Bool(value)) => u8::from(*value).to_string(),
             (Self::Hexadecimal { upper }, Value::String(text)) => hexadecimal(text.as_bytes(), upper),
             (Self::Hexadecimal { upper }, Value::Bytes(bytes)) => hexadecimal(bytes, upper),
             (_, Value::Int(value)) => {
                 let sign = if *value < 0 { "-" } else { "" };
-                format!("{sign}{}", self.digits(value.unsigned_abs()).ok_or_else(refused)?)
+                format!("{sign}{}", self.in_radix(value.unsigned_abs()).ok_or_else(error)?)
             }
-            (_, Value::Uint(value)) => self.digits(*value).ok_or_else(refused)?,
-            _ => return Err(refused()),
+            (_, Value::Uint(value)) => self.in_radix(*value).ok_or_else(error)?,
+            _ => return Err(error()),
         })
     }
 
     /// A number in the base of the clause.
-    fn digits(self, value: u64) -> Option<String> {
+    fn in_radix(self, value: u64) -> Option<String> {
         match self {
             Self::Binary => Some(format!("{value:b}")),
             Self::Octal => Some(format!("{value:o}")),
@@ -178,7 +180,7 @@ impl Clause {
     }
 }
 
-fn formatted(format: &str, args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
+fn format_string(format: &str, args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     let mut out = String::new();
     for piece in pieces(format, args.len()) {
         match piece.map_err(Error::evaluate)? {
@@ -186,7 +188,7 @@ fn formatted(format: &str, args: &[Value], meter: &mut Meter) -> Result<Value, E
             Piece::Argument(index, clause) => {
                 let value = args.get(index).unwrap_or(&Value::Null);
                 // Escaping can make a string up to six times longer.
-                meter.grow(value.weight().saturating_mul(6).saturating_add(out.len() as u64))?;
+                meter.charge_size(value.weight().saturating_mul(6).saturating_add(out.len() as u64))?;
                 out.push_str(&clause.write(value).map_err(Error::evaluate)?);
             }
         }
@@ -195,20 +197,20 @@ fn formatted(format: &str, args: &[Value], meter: &mut Meter) -> Result<Value, E
 }
 
 /// Formats a value for `%s`.
-fn text(value: &Value) -> Option<String> {
+fn format_value(value: &Value) -> Option<String> {
     match value {
         Value::List(list) => {
-            let items = list.iter().map(inner).collect::<Option<Vec<_>>>()?;
+            let items = list.iter().map(format_nested).collect::<Option<Vec<_>>>()?;
             Some(format!("[{}]", items.join(", ")))
         }
-        Value::Map(map) if map.object_type().is_none() => entries(map),
+        Value::Map(map) if map.object_type().is_none() => format_map(map),
         Value::Map(_) | Value::Opaque(_) | Value::Fields(_) | Value::Optional(_) => None,
         other => Some(other.to_string()),
     }
 }
 
-fn entries(map: &Map) -> Option<String> {
-    let entry = |(key, value): (&Key, &Value)| Some((inner(&key.value())?, inner(value)?));
+fn format_map(map: &Map) -> Option<String> {
+    let entry = |(key, value): (&Key, &Value)| Some((format_nested(&key.value())?, format_nested(value)?));
     let mut entries = map.iter().map(entry).collect::<Option<Vec<_>>>()?;
     entries.sort();
     let entries: Vec<String> = entries.into_iter().map(|(key, value)| format!("{key}:{value}")).collect();
@@ -216,20 +218,20 @@ fn entries(map: &Map) -> Option<String> {
 }
 
 /// Formats a value inside a list or map, as a CEL literal.
-fn inner(value: &Value) -> Option<String> {
+fn format_nested(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(go::quote(text)),
         Value::Bytes(bytes) => Some(format!("b{}", go::quote(&String::from_utf8_lossy(bytes)))),
-        Value::Double(value) if value.is_finite() => Some(format!("{value:.DIGITS$}")),
+        Value::Double(value) if value.is_finite() => Some(format!("{value:.DEFAULT_PRECISION$}")),
         Value::Double(value) => Some(go::quote(&go::float(*value))),
-        Value::Duration(nanoseconds) => Some(format!("duration(\"{}\")", seconds(*nanoseconds))),
+        Value::Duration(nanoseconds) => Some(format!("duration(\"{}\")", format_seconds(*nanoseconds))),
         Value::Timestamp(at) => Some(format!("timestamp(\"{at}\")")),
-        other => text(other),
+        other => format_value(other),
     }
 }
 
 /// A value as a number, including strings that denote NaN or infinity.
-fn number(value: &Value) -> Option<f64> {
+fn as_number(value: &Value) -> Option<f64> {
     match value {
         Value::Double(value) => Some(*value),
         Value::String(text) => match &**text {
@@ -243,7 +245,7 @@ fn number(value: &Value) -> Option<f64> {
 }
 
 /// Formats a number for American English.
-fn local(value: f64, finite: impl Fn(f64) -> String) -> String {
+fn localize(value: f64, finite: impl Fn(f64) -> String) -> String {
     match value {
         value if value.is_nan() => "NaN".to_owned(),
         f64::INFINITY => "∞".to_owned(),
@@ -252,14 +254,14 @@ fn local(value: f64, finite: impl Fn(f64) -> String) -> String {
     }
 }
 
-/// With commas between thousands.
-fn fixed(value: f64, digits: usize) -> String {
-    let plain = format!("{value:.digits$}");
-    let whole = plain.find('.').unwrap_or(plain.len());
-    let sign = usize::from(plain.starts_with('-'));
-    let mut out = String::with_capacity(plain.len() + whole / 3);
-    for (place, character) in plain.char_indices() {
-        if place > sign && place < whole && (whole - place).is_multiple_of(3) {
+/// Fixed-point notation, with commas between thousands.
+fn fixed(value: f64, precision: usize) -> String {
+    let ungrouped = format!("{value:.precision$}");
+    let integer_len = ungrouped.find('.').unwrap_or(ungrouped.len());
+    let sign = usize::from(ungrouped.starts_with('-'));
+    let mut out = String::with_capacity(ungrouped.len() + integer_len / 3);
+    for (i, character) in ungrouped.char_indices() {
+        if i > sign && i < integer_len && (integer_len - i).is_multiple_of(3) {
             out.push(',');
         }
         out.push(character);
@@ -268,9 +270,9 @@ fn fixed(value: f64, digits: usize) -> String {
 }
 
 /// `2.718280 × 10⁰⁰`
-fn scientific(value: f64, digits: usize) -> String {
-    let plain = format!("{value:.digits$e}");
-    let (mantissa, exponent) = plain.split_once('e').unwrap_or((plain.as_str(), "0"));
+fn scientific(value: f64, precision: usize) -> String {
+    let ungrouped = format!("{value:.precision$e}");
+    let (mantissa, exponent) = ungrouped.split_once('e').unwrap_or((ungrouped.as_str(), "0"));
     let mut out = format!("{mantissa}\u{202f}×\u{202f}10");
     let exponent: i32 = exponent.parse().unwrap_or_default();
     if exponent < 0 {

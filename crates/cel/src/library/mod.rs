@@ -1,6 +1,6 @@
 //! The functions that Kubernetes 1.37 offers to new expressions (`k8s.io/apiserver/pkg/cel/environment`).
 //!
-//! | module | of |
+//! | module | source |
 //! |---|---|
 //! | [`standard`], [`conversions`], [`times`], [`optionals`] | the language itself |
 //! | [`strings`], [`lists`], [`sets`], [`formatting`] | cel-go's extensions |
@@ -27,8 +27,8 @@ use crate::function::Function;
 
 /// All library functions.
 pub(crate) fn functions() -> Vec<Function> {
-    let mut all = standard::functions();
-    for more in [
+    let mut functions = standard::functions();
+    for group in [
         conversions::functions(),
         times::functions(),
         optionals::functions(),
@@ -38,18 +38,18 @@ pub(crate) fn functions() -> Vec<Function> {
         sets::functions(),
         kubernetes::functions(),
     ] {
-        all.extend(more);
+        functions.extend(group);
     }
-    all
+    functions
 }
 
 /// Parses a duration such as `1h30m` into nanoseconds.
-pub(crate) fn duration(text: &str) -> Result<i64, Error> {
+pub(crate) fn parse_duration(text: &str) -> Result<i64, Error> {
     go_duration::parse(text).map_err(|_| Error::conversion("string", "google.protobuf.Duration"))
 }
 
 /// Parses an RFC 3339 timestamp.
-pub(crate) fn timestamp(text: &str) -> Result<Timestamp, Error> {
+pub(crate) fn parse_timestamp(text: &str) -> Result<Timestamp, Error> {
     let at = time::parse(text).map_err(|_| Error::conversion("string", "google.protobuf.Timestamp"))?;
     if in_range(at) { Ok(at) } else { Err(Error::evaluate("timestamp overflow")) }
 }

@@ -1,6 +1,6 @@
 //! Optional values: `object.?spec.?replicas.orValue(1)`.
 
-use super::standard::BUILT_IN;
+use super::standard::INTRINSIC;
 use crate::ast::operator;
 use crate::error::Error;
 use crate::function::{Body, Function};
@@ -10,7 +10,7 @@ use crate::value::Value;
 pub(super) fn functions() -> Vec<Function> {
     let (k, v) = (Type::param("K"), Type::param("V"));
     let (optional, list, map) = (Type::optional(v.clone()), Type::list(v.clone()), Type::map(k.clone(), v.clone()));
-    let (some_list, some_map) = (Type::optional(list.clone()), Type::optional(map.clone()));
+    let (optional_list, optional_map) = (Type::optional(list.clone()), Type::optional(map.clone()));
     let unwrap: Body = |args, _| match args {
         [Value::List(list)] => list
             .iter()
@@ -46,17 +46,17 @@ pub(super) fn functions() -> Vec<Function> {
             [Value::Optional(value)] => Ok(Value::Bool(value.is_some())),
             _ => Err(Error::no_such_overload()),
         }),
-        Function::new("or").member(&[optional.clone(), optional.clone()], optional.clone(), BUILT_IN),
-        Function::new("orValue").member(&[optional.clone(), v.clone()], v, BUILT_IN),
+        Function::new("or").member(&[optional.clone(), optional.clone()], optional.clone(), INTRINSIC),
+        Function::new("orValue").member(&[optional.clone(), v.clone()], v, INTRINSIC),
         Function::new(operator::OPTIONAL_INDEX)
-            .global(&[list.clone(), Type::Int], optional.clone(), BUILT_IN)
-            .global(&[some_list.clone(), Type::Int], optional.clone(), BUILT_IN)
-            .global(&[map.clone(), k.clone()], optional.clone(), BUILT_IN)
-            .global(&[some_map.clone(), k.clone()], optional.clone(), BUILT_IN),
-        Function::new(operator::INDEX).global(&[some_list, Type::Int], optional.clone(), BUILT_IN).global(
-            &[some_map, k.clone()],
+            .global(&[list.clone(), Type::Int], optional.clone(), INTRINSIC)
+            .global(&[optional_list.clone(), Type::Int], optional.clone(), INTRINSIC)
+            .global(&[map.clone(), k.clone()], optional.clone(), INTRINSIC)
+            .global(&[optional_map.clone(), k.clone()], optional.clone(), INTRINSIC),
+        Function::new(operator::INDEX).global(&[optional_list, Type::Int], optional.clone(), INTRINSIC).global(
+            &[optional_map, k.clone()],
             optional.clone(),
-            BUILT_IN,
+            INTRINSIC,
         ),
         Function::new("first").member(std::slice::from_ref(&list), optional.clone(), |args, _| match args {
             [Value::List(list)] => Ok(Value::Optional(list.get(0).cloned().map(Into::into))),
@@ -72,10 +72,10 @@ pub(super) fn functions() -> Vec<Function> {
         Function::new("optional.unwrap").global(&[Type::list(optional.clone())], list.clone(), unwrap),
         Function::new("unwrapOpt").member(&[Type::list(optional)], list, unwrap),
         // Called by `transformMap` and `transformMapEntry`, and implemented by the evaluator.
-        Function::new("cel.@mapInsert").global(&[map.clone(), k, Type::param("V")], map.clone(), BUILT_IN).global(
+        Function::new("cel.@mapInsert").global(&[map.clone(), k, Type::param("V")], map.clone(), INTRINSIC).global(
             &[map.clone(), map.clone()],
             map,
-            BUILT_IN,
+            INTRINSIC,
         ),
     ]
 }

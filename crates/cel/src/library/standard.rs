@@ -7,84 +7,88 @@ use regex_automata::meta::Regex;
 
 use crate::ast::operator;
 use crate::error::Error;
-use crate::function::{Body, Function, Price, price};
+use crate::function::{Body, CostFn, Function, cost};
 use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::{Key, Value};
 
 /// The placeholder body of functions that the evaluator implements itself, because they short-circuit.
-pub(super) const BUILT_IN: Body = |_, _| Err(Error::no_such_overload());
+pub(super) const INTRINSIC: Body = |_, _| Err(Error::no_such_overload());
 
 pub(super) fn functions() -> Vec<Function> {
     let a = Type::param("A");
     let (list, map) = (Type::list(a.clone()), Type::map(a.clone(), Type::param("B")));
-    let (yes, int) = (Type::Bool, Type::Int);
+    let (bool_type, int_type) = (Type::Bool, Type::Int);
     let mut functions = vec![
-        Function::new(operator::IF).global(&[Type::Bool, a.clone(), a.clone()], a.clone(), BUILT_IN),
-        Function::new(operator::AND).global(&[Type::Bool, Type::Bool], yes.clone(), BUILT_IN),
-        Function::new(operator::OR).global(&[Type::Bool, Type::Bool], yes.clone(), BUILT_IN),
-        Function::new(operator::NOT_STRICTLY_FALSE).global(&[Type::Bool], yes.clone(), BUILT_IN),
-        Function::new(operator::NOT).global(&[Type::Bool], yes.clone(), |args, _| match args {
+        Function::new(operator::IF).global(&[Type::Bool, a.clone(), a.clone()], a.clone(), INTRINSIC),
+        Function::new(operator::AND).global(&[Type::Bool, Type::Bool], bool_type.clone(), INTRINSIC),
+        Function::new(operator::OR).global(&[Type::Bool, Type::Bool], bool_type.clone(), INTRINSIC),
+        Function::new(operator::NOT_STRICTLY_FALSE).global(&[Type::Bool], bool_type.clone(), INTRINSIC),
+        Function::new(operator::NOT).global(&[Type::Bool], bool_type.clone(), |args, _| match args {
             [Value::Bool(value)] => Ok(Value::Bool(!value)),
             _ => Err(Error::no_such_overload()),
         }),
-        Function::new(operator::EQUALS).global(&[a.clone(), a.clone()], yes.clone(), BUILT_IN),
-        Function::new(operator::NOT_EQUALS).global(&[a.clone(), a.clone()], yes.clone(), BUILT_IN),
-        Function::new(operator::INDEX).global(&[list.clone(), Type::Int], a.clone(), BUILT_IN).global(
+        Function::new(operator::EQUALS).global(&[a.clone(), a.clone()], bool_type.clone(), INTRINSIC),
+        Function::new(operator::NOT_EQUALS).global(&[a.clone(), a.clone()], bool_type.clone(), INTRINSIC),
+        Function::new(operator::INDEX).global(&[list.clone(), Type::Int], a.clone(), INTRINSIC).global(
             &[map.clone(), a.clone()],
             Type::param("B"),
-            BUILT_IN,
+            INTRINSIC,
         ),
         Function::new(operator::IN)
-            .global(&[a.clone(), list.clone()], yes.clone(), |args, _| match args {
-                [item, Value::List(list)] => Ok(Value::Bool(list.iter().any(|one| one.equals(item)))),
+            .global(&[a.clone(), list.clone()], bool_type.clone(), |args, _| match args {
+                [item, Value::List(list)] => Ok(Value::Bool(list.iter().any(|other| other.equals(item)))),
                 _ => Err(Error::no_such_overload()),
             })
-            .priced(|sizes| size(sizes, 1))
-            .global(&[a.clone(), map.clone()], yes.clone(), |args, _| match args {
+            .with_cost(|sizes| size(sizes, 1))
+            .global(&[a.clone(), map.clone()], bool_type.clone(), |args, _| match args {
                 [key, Value::Map(map)] => Ok(Value::Bool(Key::new(key).is_ok_and(|key| map.get(&key).is_some()))),
                 _ => Err(Error::no_such_overload()),
             }),
-        add(&list),
+        addition(&list),
         Function::new("matches")
-            .global(&[Type::String, Type::String], yes.clone(), BUILT_IN)
-            .searching(matches)
-            .priced(|sizes| price::matching(size(sizes, 0), size(sizes, 1)))
-            .member(&[Type::String, Type::String], yes.clone(), BUILT_IN)
-            .searching(matches)
-            .priced(|sizes| price::matching(size(sizes, 0), size(sizes, 1))),
+            .global(&[Type::String, Type::String], bool_type.clone(), INTRINSIC)
+            .with_search(matches)
+            .with_cost(|sizes| cost::matching(size(sizes, 0), size(sizes, 1)))
+            .member(&[Type::String, Type::String], bool_type.clone(), INTRINSIC)
+            .with_search(matches)
+            .with_cost(|sizes| cost::matching(size(sizes, 0), size(sizes, 1))),
         Function::new("contains")
-            .member(&[Type::String, Type::String], yes.clone(), |args, _| text(args, |a, b| a.contains(b)))
-            .priced(|sizes| price::traverse(size(sizes, 0)).saturating_mul(price::traverse(size(sizes, 1)))),
+            .member(&[Type::String, Type::String], bool_type.clone(), |args, _| {
+                string_predicate(args, |a, b| a.contains(b))
+            })
+            .with_cost(|sizes| cost::traverse(size(sizes, 0)).saturating_mul(cost::traverse(size(sizes, 1)))),
         Function::new("startsWith")
-            .member(&[Type::String, Type::String], yes.clone(), |args, _| text(args, |a, b| a.starts_with(b)))
-            .priced(|sizes| price::traverse(size(sizes, 1))),
+            .member(&[Type::String, Type::String], bool_type.clone(), |args, _| {
+                string_predicate(args, |a, b| a.starts_with(b))
+            })
+            .with_cost(|sizes| cost::traverse(size(sizes, 1))),
         Function::new("endsWith")
-            .member(&[Type::String, Type::String], yes, |args, _| text(args, |a, b| a.ends_with(b)))
-            .priced(|sizes| price::traverse(size(sizes, 1))),
+            .member(&[Type::String, Type::String], bool_type, |args, _| string_predicate(args, |a, b| a.ends_with(b)))
+            .with_cost(|sizes| cost::traverse(size(sizes, 1))),
     ];
     functions.push([Type::String, Type::Bytes, list, map].iter().fold(Function::new("size"), |function, ty| {
-        function.global(std::slice::from_ref(ty), int.clone(), length).member(
+        function.global(std::slice::from_ref(ty), int_type.clone(), length).member(
             std::slice::from_ref(ty),
-            int.clone(),
+            int_type.clone(),
             length,
         )
     }));
-    functions.extend(orders());
+    functions.extend(comparisons());
     functions.extend(arithmetic());
     functions
 }
 
 /// The size of an argument.
-fn size(sizes: &[u64], place: usize) -> u64 {
-    sizes.get(place).copied().unwrap_or(1)
+fn size(sizes: &[u64], index: usize) -> u64 {
+    sizes.get(index).copied().unwrap_or(1)
 }
 
 /// The cost of reading two strings up to the shorter one's length.
-const SHORTER: Price = |sizes| price::traverse(size(sizes, 0).min(size(sizes, 1)));
+const COMPARE_COST: CostFn = |sizes| cost::traverse(size(sizes, 0).min(size(sizes, 1)));
 /// The cost of copying two strings.
-const BOTH: Price = |sizes| price::traverse(size(sizes, 0).saturating_add(size(sizes, 1)));
-const SUM: Price = |sizes| size(sizes, 0).saturating_add(size(sizes, 1));
+const CONCAT_COST: CostFn = |sizes| cost::traverse(size(sizes, 0).saturating_add(size(sizes, 1)));
+const CONCAT_SIZE: CostFn = |sizes| size(sizes, 0).saturating_add(size(sizes, 1));
 
 fn length(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     args.first()
@@ -99,7 +103,7 @@ fn matches(pattern: Result<&Regex, Error>, args: &[Value], _: &mut Meter) -> Res
     }
 }
 
-fn text(args: &[Value], test: fn(&str, &str) -> bool) -> Result<Value, Error> {
+fn string_predicate(args: &[Value], test: fn(&str, &str) -> bool) -> Result<Value, Error> {
     match args {
         [Value::String(a), Value::String(b)] => Ok(Value::Bool(test(a, b))),
         _ => Err(Error::no_such_overload()),
@@ -107,27 +111,27 @@ fn text(args: &[Value], test: fn(&str, &str) -> bool) -> Result<Value, Error> {
 }
 
 /// `<`, `<=`, `>` and `>=`, for values of one type and for numbers of any two types.
-fn orders() -> Vec<Function> {
-    fn compared(args: &[Value]) -> Result<Ordering, Error> {
+fn comparisons() -> Vec<Function> {
+    fn compare(args: &[Value]) -> Result<Ordering, Error> {
         match args {
             [a, b] => a.compare(b),
             _ => Err(Error::no_such_overload()),
         }
     }
     let bodies: [(&'static str, Body); 4] = [
-        (operator::LESS, |args, _| Ok(compared(args)?.is_lt().into())),
-        (operator::LESS_EQUALS, |args, _| Ok(compared(args)?.is_le().into())),
-        (operator::GREATER, |args, _| Ok(compared(args)?.is_gt().into())),
-        (operator::GREATER_EQUALS, |args, _| Ok(compared(args)?.is_ge().into())),
+        (operator::LESS, |args, _| Ok(compare(args)?.is_lt().into())),
+        (operator::LESS_EQUALS, |args, _| Ok(compare(args)?.is_le().into())),
+        (operator::GREATER, |args, _| Ok(compare(args)?.is_gt().into())),
+        (operator::GREATER_EQUALS, |args, _| Ok(compare(args)?.is_ge().into())),
     ];
-    let same = [Type::Bool, Type::Timestamp, Type::Duration];
+    let same_type_only = [Type::Bool, Type::Timestamp, Type::Duration];
     let numbers = [Type::Int, Type::Uint, Type::Double];
-    let order = |(name, body): (&'static str, Body)| {
+    let comparison = |(name, body): (&'static str, Body)| {
         let mut function = Function::new(name);
         for ty in [Type::String, Type::Bytes] {
-            function = function.global(&[ty.clone(), ty], Type::Bool, body).priced(SHORTER);
+            function = function.global(&[ty.clone(), ty], Type::Bool, body).with_cost(COMPARE_COST);
         }
-        for ty in &same {
+        for ty in &same_type_only {
             function = function.global(&[ty.clone(), ty.clone()], Type::Bool, body);
         }
         for (a, b) in numbers.iter().flat_map(|a| numbers.iter().map(move |b| (a, b))) {
@@ -135,10 +139,10 @@ fn orders() -> Vec<Function> {
         }
         function
     };
-    bodies.into_iter().map(order).collect()
+    bodies.into_iter().map(comparison).collect()
 }
 
-fn add(list: &Type) -> Function {
+fn addition(list: &Type) -> Function {
     let (duration, timestamp) = (Type::Duration, Type::Timestamp);
     Function::new(operator::ADD)
         .global(&[Type::Int, Type::Int], Type::Int, plus)
@@ -151,57 +155,69 @@ fn add(list: &Type) -> Function {
             [Value::String(a), Value::String(b)] => Ok(Value::string(format!("{a}{b}"))),
             _ => Err(Error::no_such_overload()),
         })
-        .priced(BOTH)
-        .sized(SUM)
+        .with_cost(CONCAT_COST)
+        .with_result_size(CONCAT_SIZE)
         .global(&[Type::Bytes, Type::Bytes], Type::Bytes, |args, _| match args {
             [Value::Bytes(a), Value::Bytes(b)] => Ok(Value::Bytes([&**a, &**b].concat().into())),
             _ => Err(Error::no_such_overload()),
         })
-        .priced(BOTH)
-        .sized(SUM)
+        .with_cost(CONCAT_COST)
+        .with_result_size(CONCAT_SIZE)
         .global(&[list.clone(), list.clone()], list.clone(), |args, _| match args {
             [Value::List(a), Value::List(b)] => Ok(Value::List(a.clone().plus(b))),
             _ => Err(Error::no_such_overload()),
         })
-        .sized(SUM)
+        .with_result_size(CONCAT_SIZE)
 }
 
 /// `-`, `*`, `/`, `%` and negation.
 fn arithmetic() -> Vec<Function> {
     let (duration, timestamp) = (Type::Duration, Type::Timestamp);
-    let both = |function: Function, types: &[Type], body: Body| {
+    let binary_overloads = |function: Function, types: &[Type], body: Body| {
         types.iter().fold(function, |function, ty| function.global(&[ty.clone(), ty.clone()], ty.clone(), body))
     };
     vec![
-        both(Function::new(operator::SUBTRACT), &[Type::Int, Type::Uint, Type::Double, duration.clone()], minus)
-            .global(&[timestamp.clone(), duration.clone()], timestamp.clone(), minus)
-            .global(&[timestamp.clone(), timestamp], duration, minus),
-        both(Function::new(operator::MULTIPLY), &[Type::Int, Type::Uint, Type::Double], |args, _| match args {
-            [Value::Int(a), Value::Int(b)] => int(a.checked_mul(*b)),
-            [Value::Uint(a), Value::Uint(b)] => uint(a.checked_mul(*b)),
-            [Value::Double(a), Value::Double(b)] => Ok(Value::Double(a * b)),
-            _ => Err(Error::no_such_overload()),
-        }),
-        both(Function::new(operator::DIVIDE), &[Type::Int, Type::Uint, Type::Double], |args, _| match args {
-            [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => {
-                Err(Error::evaluate("division by zero"))
-            }
-            [Value::Int(a), Value::Int(b)] => int(a.checked_div(*b)),
-            [Value::Uint(a), Value::Uint(b)] => uint(a.checked_div(*b)),
-            [Value::Double(a), Value::Double(b)] => Ok(Value::Double(a / b)),
-            _ => Err(Error::no_such_overload()),
-        }),
-        both(Function::new(operator::MODULO), &[Type::Int, Type::Uint], |args, _| match args {
+        binary_overloads(
+            Function::new(operator::SUBTRACT),
+            &[Type::Int, Type::Uint, Type::Double, duration.clone()],
+            minus,
+        )
+        .global(&[timestamp.clone(), duration.clone()], timestamp.clone(), minus)
+        .global(&[timestamp.clone(), timestamp], duration, minus),
+        binary_overloads(
+            Function::new(operator::MULTIPLY),
+            &[Type::Int, Type::Uint, Type::Double],
+            |args, _| match args {
+                [Value::Int(a), Value::Int(b)] => checked_int(a.checked_mul(*b)),
+                [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_mul(*b)),
+                [Value::Double(a), Value::Double(b)] => Ok(Value::Double(a * b)),
+                _ => Err(Error::no_such_overload()),
+            },
+        ),
+        binary_overloads(
+            Function::new(operator::DIVIDE),
+            &[Type::Int, Type::Uint, Type::Double],
+            |args, _| match args {
+                [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => {
+                    Err(Error::evaluate("division by zero"))
+                }
+                [Value::Int(a), Value::Int(b)] => checked_int(a.checked_div(*b)),
+                [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_div(*b)),
+                [Value::Double(a), Value::Double(b)] => Ok(Value::Double(a / b)),
+                _ => Err(Error::no_such_overload()),
+            },
+        ),
+        binary_overloads(Function::new(operator::MODULO), &[Type::Int, Type::Uint], |args, _| match args {
             [Value::Int(_), Value::Int(0)] | [Value::Uint(_), Value::Uint(0)] => {
                 Err(Error::evaluate("modulus by zero"))
             }
-            [Value::Int(a), Value::Int(b)] => int(a.checked_rem(*b)),
-            [Value::Uint(a), Value::Uint(b)] => uint(a.checked_rem(*b)),
+            [Value::Int(a), Value::Int(b)] => checked_int(a.checked_rem(*b)),
+            [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_rem(*b)),
             _ => Err(Error::no_such_overload()),
         }),
         Function::new(operator::NEGATE)
             .global(&[Type::Int], Type::Int, |args, _| match args {
-                [Value::Int(value)] => int(value.checked_neg()),
+                [Value::Int(value)] => checked_int(value.checked_neg()),
                 _ => Err(Error::no_such_overload()),
             })
             .global(&[Type::Double], Type::Double, |args, _| match args {
@@ -211,21 +227,22 @@ fn arithmetic() -> Vec<Function> {
     ]
 }
 
-fn int(value: Option<i64>) -> Result<Value, Error> {
+fn checked_int(value: Option<i64>) -> Result<Value, Error> {
     value.map(Value::Int).ok_or_else(|| Error::evaluate("integer overflow"))
 }
 
-fn uint(value: Option<u64>) -> Result<Value, Error> {
+fn checked_uint(value: Option<u64>) -> Result<Value, Error> {
     value.map(Value::Uint).ok_or_else(|| Error::evaluate("unsigned integer overflow"))
 }
 
-fn duration(value: Option<i64>) -> Result<Value, Error> {
+fn checked_duration(value: Option<i64>) -> Result<Value, Error> {
     value.map(Value::Duration).ok_or_else(|| Error::evaluate("duration overflow"))
 }
 
-/// Shifts a timestamp by `by` nanoseconds.
-fn moved(at: Timestamp, by: Option<i64>) -> Result<Value, Error> {
-    by.and_then(|by| at.checked_add(SignedDuration::from_nanos(by)).ok())
+/// Shifts a timestamp by `nanos` nanoseconds.
+fn shift(at: Timestamp, nanos: Option<i64>) -> Result<Value, Error> {
+    nanos
+        .and_then(|nanos| at.checked_add(SignedDuration::from_nanos(nanos)).ok())
         .filter(|at| super::in_range(*at))
         .map(Value::Timestamp)
         .ok_or_else(|| Error::evaluate("timestamp overflow"))
@@ -233,12 +250,12 @@ fn moved(at: Timestamp, by: Option<i64>) -> Result<Value, Error> {
 
 pub(super) fn plus(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     match args {
-        [Value::Int(a), Value::Int(b)] => int(a.checked_add(*b)),
-        [Value::Uint(a), Value::Uint(b)] => uint(a.checked_add(*b)),
+        [Value::Int(a), Value::Int(b)] => checked_int(a.checked_add(*b)),
+        [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_add(*b)),
         [Value::Double(a), Value::Double(b)] => Ok(Value::Double(a + b)),
-        [Value::Duration(a), Value::Duration(b)] => duration(a.checked_add(*b)),
-        [Value::Timestamp(at), Value::Duration(by)] | [Value::Duration(by), Value::Timestamp(at)] => {
-            moved(*at, Some(*by))
+        [Value::Duration(a), Value::Duration(b)] => checked_duration(a.checked_add(*b)),
+        [Value::Timestamp(at), Value::Duration(nanos)] | [Value::Duration(nanos), Value::Timestamp(at)] => {
+            shift(*at, Some(*nanos))
         }
         _ => Err(Error::no_such_overload()),
     }
@@ -246,12 +263,14 @@ pub(super) fn plus(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
 
 fn minus(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     match args {
-        [Value::Int(a), Value::Int(b)] => int(a.checked_sub(*b)),
-        [Value::Uint(a), Value::Uint(b)] => uint(a.checked_sub(*b)),
+        [Value::Int(a), Value::Int(b)] => checked_int(a.checked_sub(*b)),
+        [Value::Uint(a), Value::Uint(b)] => checked_uint(a.checked_sub(*b)),
         [Value::Double(a), Value::Double(b)] => Ok(Value::Double(a - b)),
-        [Value::Duration(a), Value::Duration(b)] => duration(a.checked_sub(*b)),
-        [Value::Timestamp(at), Value::Duration(by)] => moved(*at, by.checked_neg()),
-        [Value::Timestamp(a), Value::Timestamp(b)] => duration(i64::try_from(a.duration_since(*b).as_nanos()).ok()),
+        [Value::Duration(a), Value::Duration(b)] => checked_duration(a.checked_sub(*b)),
+        [Value::Timestamp(at), Value::Duration(nanos)] => shift(*at, nanos.checked_neg()),
+        [Value::Timestamp(a), Value::Timestamp(b)] => {
+            checked_duration(i64::try_from(a.duration_since(*b).as_nanos()).ok())
+        }
         _ => Err(Error::no_such_overload()),
     }
 }

@@ -2,23 +2,23 @@
 
 use trireme_machinery::go;
 
-use super::lists::read;
+use super::lists::charge_traversal;
 use crate::error::Error;
 use crate::estimate::Range;
-use crate::function::{Estimate, Function, Price, price};
+use crate::function::{CostFn, Estimate, Function, cost};
 use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::Value;
 
 /// The costs of reading a string, and of reading it and writing another.
-const READ: Price = |sizes| price::traverse(size(sizes));
-const REWRITE: Price = |sizes| size(sizes).div_ceil(5);
+const READ_COST: CostFn = |sizes| cost::traverse(size(sizes));
+const REWRITE_COST: CostFn = |sizes| size(sizes).div_ceil(5);
 /// For results that are no longer than the input.
-const SAME: Price = size;
+const SAME_SIZE: CostFn = size;
 
 pub(super) fn functions() -> Vec<Function> {
     use Type::{Int, String};
-    let texts = Type::list(String);
+    let string_list = Type::list(String);
     vec![
         Function::new("charAt").member(&[String, Int], String, |args, _| match args {
             [Value::String(text), Value::Int(index)] => char_at(text, *index),
@@ -26,111 +26,112 @@ pub(super) fn functions() -> Vec<Function> {
         }),
         Function::new("indexOf")
             .member(&[String, String], Int, index_of)
-            .priced(|_| 0)
-            .estimated(SEARCHED)
+            .with_cost(|_| 0)
+            .with_estimate(SEARCH_ESTIMATE)
             .member(&[String, String, Int], Int, index_of)
-            .priced(|_| 0)
-            .estimated(SEARCHED),
+            .with_cost(|_| 0)
+            .with_estimate(SEARCH_ESTIMATE),
         Function::new("lastIndexOf")
             .member(&[String, String], Int, last_index_of)
-            .priced(|_| 0)
-            .estimated(SEARCHED)
+            .with_cost(|_| 0)
+            .with_estimate(SEARCH_ESTIMATE)
             .member(&[String, String, Int], Int, last_index_of)
-            .priced(|_| 0)
-            .estimated(SEARCHED),
+            .with_cost(|_| 0)
+            .with_estimate(SEARCH_ESTIMATE),
         Function::new("lowerAscii")
-            .member(&[String], String, |args, _| one(args, str::to_ascii_lowercase))
-            .priced(READ)
-            .sized(SAME),
+            .member(&[String], String, |args, _| unary(args, str::to_ascii_lowercase))
+            .with_cost(READ_COST)
+            .with_result_size(SAME_SIZE),
         Function::new("upperAscii")
-            .member(&[String], String, |args, _| one(args, str::to_ascii_uppercase))
-            .priced(READ)
-            .sized(SAME),
+            .member(&[String], String, |args, _| unary(args, str::to_ascii_uppercase))
+            .with_cost(READ_COST)
+            .with_result_size(SAME_SIZE),
         Function::new("trim")
-            .member(&[String], String, |args, _| one(args, |text| text.trim().to_owned()))
-            .priced(READ)
-            .sized(SAME),
+            .member(&[String], String, |args, _| unary(args, |text| text.trim().to_owned()))
+            .with_cost(READ_COST)
+            .with_result_size(SAME_SIZE),
         Function::new("replace")
             .member(&[String, String, String], String, replace)
-            .priced(REWRITE)
-            .estimated(REPLACED)
+            .with_cost(REWRITE_COST)
+            .with_estimate(REPLACE_ESTIMATE)
             .member(&[String, String, String, Int], String, replace)
-            .priced(REWRITE)
-            .estimated(REPLACED),
+            .with_cost(REWRITE_COST)
+            .with_estimate(REPLACE_ESTIMATE),
         Function::new("split")
-            .member(&[String, String], texts.clone(), split)
-            .priced(REWRITE)
-            .estimated(SPLIT)
-            .member(&[String, String, Int], texts.clone(), split)
-            .priced(REWRITE)
-            .estimated(SPLIT),
+            .member(&[String, String], string_list.clone(), split)
+            .with_cost(REWRITE_COST)
+            .with_estimate(SPLIT_ESTIMATE)
+            .member(&[String, String, Int], string_list.clone(), split)
+            .with_cost(REWRITE_COST)
+            .with_estimate(SPLIT_ESTIMATE),
         Function::new("substring")
             .member(&[String, Int], String, substring)
-            .priced(READ)
-            .sized(SAME)
+            .with_cost(READ_COST)
+            .with_result_size(SAME_SIZE)
             .member(&[String, Int, Int], String, substring)
-            .priced(READ)
-            .sized(SAME),
-        // Its price is known once the result is.
+            .with_cost(READ_COST)
+            .with_result_size(SAME_SIZE),
+        // Its cost is known only once the result is.
         Function::new("join")
-            .member(std::slice::from_ref(&texts), String, join)
-            .priced(|_| 0)
-            .estimated(JOINED)
-            .member(&[texts, String], String, join)
-            .priced(|_| 0)
-            .estimated(JOINED),
+            .member(std::slice::from_ref(&string_list), String, join)
+            .with_cost(|_| 0)
+            .with_estimate(JOIN_ESTIMATE)
+            .member(&[string_list, String], String, join)
+            .with_cost(|_| 0)
+            .with_estimate(JOIN_ESTIMATE),
         Function::new("strings.quote")
-            .global(&[String], String, |args, _| one(args, quote))
-            .priced(READ)
-            .sized(|sizes| size(sizes).saturating_mul(2).saturating_add(2)),
+            .global(&[String], String, |args, _| unary(args, quote))
+            .with_cost(READ_COST)
+            .with_result_size(|sizes| size(sizes).saturating_mul(2).saturating_add(2)),
     ]
 }
 
 /// Kubernetes charges for a searched string by its bytes, but estimates by its characters.
-const SEARCHED: Estimate = |known| (known.first().map_or(Range::UNKNOWN, |text| text.size.by(price::traverse)), None);
+const SEARCH_ESTIMATE: Estimate =
+    |args| (args.first().map_or(Range::UNKNOWN, |text| text.size.map(cost::traverse)), None);
 
 /// Each character may be a piece. A literal limit bounds the number of pieces.
-const SPLIT: Estimate = |known| match known {
+const SPLIT_ESTIMATE: Estimate = |args| match args {
     [text, .., last] => {
-        let max = last.number.unwrap_or(text.size.max);
-        (text.size.by(|size| size.div_ceil(5)), Some(Range { min: 0, max }))
+        let max = last.literal.unwrap_or(text.size.max);
+        (text.size.map(|size| size.div_ceil(5)), Some(Range { min: 0, max }))
     }
     _ => (Range::UNKNOWN, None),
 };
 
 /// The maximum replaces the shortest match with the longest replacement as often as it fits; the minimum does the
 /// opposite.
-const REPLACED: Estimate = |known| {
-    let [text, old, new, ..] = known else { return (Range::UNKNOWN, None) };
-    let result = |text: u64, old: u64, new: u64, bound: bool| match old {
+const REPLACE_ESTIMATE: Estimate = |args| {
+    let [text, old, new, ..] = args else { return (Range::UNKNOWN, None) };
+    let result_size = |text: u64, old: u64, new: u64, bound: bool| match old {
         0 => text.saturating_add(1).saturating_mul(new).saturating_add(text),
         _ if bound => text,
         old => text.div_ceil(old).saturating_mul(new),
     };
     let (old, new) = (old.size, new.size);
     let result = Range {
-        min: result(text.size.min, old.max, new.min, old.max <= new.min),
-        max: result(text.size.max, old.min, new.max, new.max <= old.min),
+        min: result_size(text.size.min, old.max, new.min, old.max <= new.min),
+        max: result_size(text.size.max, old.min, new.max, new.max <= old.min),
     };
-    (text.size.by(|size| size.div_ceil(5)), Some(result))
+    (text.size.map(|size| size.div_ceil(5)), Some(result))
 };
 
 /// All elements, with separators between.
-const JOINED: Estimate = |known| {
-    let Some(list) = known.first() else { return (Range::UNKNOWN, None) };
-    let separators = list.size.by(|size| size.saturating_sub(1));
-    let between = known.get(1).map_or(Range::exactly(0), |separator| separator.size.times(separators));
-    let result = list.size.times(list.texts.unwrap_or(Range::UNKNOWN)).plus(between);
-    (result.by(price::traverse), Some(result))
+const JOIN_ESTIMATE: Estimate = |args| {
+    let Some(list) = args.first() else { return (Range::UNKNOWN, None) };
+    let separators = list.size.map(|size| size.saturating_sub(1));
+    let separator_size = args.get(1).map_or(Range::exactly(0), |separator| separator.size.times(separators));
+    let result = list.size.times(list.item_size.unwrap_or(Range::UNKNOWN)).plus(separator_size);
+    (result.map(cost::traverse), Some(result))
 };
 
 fn size(sizes: &[u64]) -> u64 {
     sizes.first().copied().unwrap_or(1)
 }
 
-fn one(args: &[Value], make: fn(&str) -> String) -> Result<Value, Error> {
+fn unary(args: &[Value], transform: fn(&str) -> String) -> Result<Value, Error> {
     match args {
-        [Value::String(text)] => Ok(Value::string(make(text))),
+        [Value::String(text)] => Ok(Value::string(transform(text))),
         _ => Err(Error::no_such_overload()),
     }
 }
@@ -140,50 +141,50 @@ fn out_of_range(index: i64) -> Error {
 }
 
 /// The byte offset of the character at `index`; `None` if the string is too short. The end is a valid offset.
-fn place(text: &str, index: i64) -> Option<usize> {
+fn byte_offset(text: &str, index: i64) -> Option<usize> {
     let index = usize::try_from(index).ok()?;
     text.char_indices().map(|(at, _)| at).chain([text.len()]).nth(index)
 }
 
 /// The number of characters before a byte offset.
-fn index(text: &str, place: usize) -> i64 {
-    i64::try_from(text[..place].chars().count()).unwrap_or(i64::MAX)
+fn char_index(text: &str, offset: usize) -> i64 {
+    i64::try_from(text[..offset].chars().count()).unwrap_or(i64::MAX)
 }
 
 fn char_at(text: &str, index: i64) -> Result<Value, Error> {
-    let at = place(text, index).ok_or_else(|| out_of_range(index))?;
+    let at = byte_offset(text, index).ok_or_else(|| out_of_range(index))?;
     Ok(Value::string(text[at..].chars().take(1).collect::<String>()))
 }
 
-/// `text.indexOf(part)`, `text.indexOf(part, from)`
+/// `text.indexOf(needle)`, `text.indexOf(needle, from)`
 fn index_of(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
-    read(args, meter)?;
-    let (text, part, from) = searched(args, 0)?;
-    let Some(start) = place(text, from) else {
+    charge_traversal(args, meter)?;
+    let (text, needle, from) = search_args(args, 0)?;
+    let Some(start) = byte_offset(text, from) else {
         // An empty string matches everywhere, at the latest at the end.
-        return Ok(Value::Int(if part.is_empty() { index(text, text.len()) } else { -1 }));
+        return Ok(Value::Int(if needle.is_empty() { char_index(text, text.len()) } else { -1 }));
     };
-    Ok(Value::Int(text[start..].find(part).map_or(-1, |found| index(text, start + found))))
+    Ok(Value::Int(text[start..].find(needle).map_or(-1, |found| char_index(text, start + found))))
 }
 
-/// `text.lastIndexOf(part)`, `text.lastIndexOf(part, from)`: the last match that starts at or before `from`.
+/// `text.lastIndexOf(needle)`, `text.lastIndexOf(needle, from)`: the last match that starts at or before `from`.
 fn last_index_of(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
-    read(args, meter)?;
-    let (text, part, from) = searched(args, i64::MAX)?;
-    let start = place(text, from);
-    if args.len() == 3 && !part.is_empty() && start.is_none_or(|start| start == text.len()) {
+    charge_traversal(args, meter)?;
+    let (text, needle, from) = search_args(args, i64::MAX)?;
+    let start = byte_offset(text, from);
+    if args.len() == 3 && !needle.is_empty() && start.is_none_or(|start| start == text.len()) {
         return Ok(Value::Int(-1));
     }
-    let end = start.map_or(text.len(), |start| start.saturating_add(part.len()).min(text.len()));
-    Ok(Value::Int(text[..text.floor_char_boundary(end)].rfind(part).map_or(-1, |found| index(text, found))))
+    let end = start.map_or(text.len(), |start| start.saturating_add(needle.len()).min(text.len()));
+    Ok(Value::Int(text[..text.floor_char_boundary(end)].rfind(needle).map_or(-1, |found| char_index(text, found))))
 }
 
 /// Extracts the string, the substring to search for, and the start offset.
-fn searched(args: &[Value], from: i64) -> Result<(&str, &str, i64), Error> {
+fn search_args(args: &[Value], from: i64) -> Result<(&str, &str, i64), Error> {
     match args {
-        [Value::String(text), Value::String(part)] => Ok((text, part, from)),
+        [Value::String(text), Value::String(needle)] => Ok((text, needle, from)),
         [Value::String(_), Value::String(_), Value::Int(from)] if *from < 0 => Err(out_of_range(*from)),
-        [Value::String(text), Value::String(part), Value::Int(from)] => Ok((text, part, *from)),
+        [Value::String(text), Value::String(needle), Value::Int(from)] => Ok((text, needle, *from)),
         _ => Err(Error::no_such_overload()),
     }
 }
@@ -198,7 +199,7 @@ fn replace(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
         _ => return Err(Error::no_such_overload()),
     };
     let found = text.matches(&**old).take(times).count() as u64;
-    meter.grow(found.saturating_mul(new.len() as u64))?;
+    meter.charge_size(found.saturating_mul(new.len() as u64))?;
     Ok(Value::string(text.replacen(&**old, new, times)))
 }
 
@@ -220,9 +221,9 @@ fn split(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     let mut rest = &**text;
     let mut characters = Vec::new();
     while let Some(character) = rest.chars().next().filter(|_| characters.len() + 1 < pieces) {
-        let (first, others) = rest.split_at(character.len_utf8());
+        let (first, tail) = rest.split_at(character.len_utf8());
         characters.push(Value::from(first));
-        rest = others;
+        rest = tail;
     }
     characters.extend((!rest.is_empty()).then(|| Value::from(rest)));
     Ok(Value::list(characters))
@@ -230,7 +231,7 @@ fn split(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
 
 /// `text.substring(start)`, `text.substring(start, end)`
 fn substring(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
-    let find = |text: &str, index: i64| place(text, index).ok_or_else(|| out_of_range(index));
+    let find = |text: &str, index: i64| byte_offset(text, index).ok_or_else(|| out_of_range(index));
     match args {
         [Value::String(text), Value::Int(start)] => Ok(Value::from(&text[find(text, *start)?..])),
         [Value::String(_), Value::Int(start), Value::Int(end)] if start > end => {
@@ -258,7 +259,7 @@ fn join(args: &[Value], meter: &mut Meter) -> Result<Value, Error> {
     let separators = texts.len().saturating_sub(1) as u64;
     let length =
         texts.iter().fold(separators.saturating_mul(separator.len() as u64), |sum, text| sum + text.len() as u64);
-    meter.grow(length)?;
+    meter.charge_size(length)?;
     let text = Value::string(texts.join(separator));
     meter.charge(text.size().div_ceil(5))?;
     Ok(text)

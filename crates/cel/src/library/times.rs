@@ -9,7 +9,7 @@ use crate::types::Type;
 use crate::value::Value;
 
 pub(super) fn functions() -> Vec<Function> {
-    let of_dates: [(&'static str, Body); 10] = [
+    let timestamp_getters: [(&'static str, Body); 10] = [
         ("getFullYear", |args, _| part(args, |at| at.year().into())),
         ("getMonth", |args, _| part(args, |at| i64::from(at.month()) - 1)),
         ("getDayOfYear", |args, _| part(args, |at| i64::from(at.day_of_year()) - 1)),
@@ -21,13 +21,13 @@ pub(super) fn functions() -> Vec<Function> {
         ("getSeconds", |args, _| part(args, |at| at.second().into())),
         ("getMilliseconds", |args, _| part(args, |at| at.millisecond().into())),
     ];
-    let of_durations: [(&'static str, Body); 4] = [
-        ("getHours", |args, _| whole(args, 3_600_000_000_000)),
-        ("getMinutes", |args, _| whole(args, 60_000_000_000)),
-        ("getSeconds", |args, _| whole(args, 1_000_000_000)),
-        ("getMilliseconds", |args, _| whole(args, 1_000_000)),
+    let duration_getters: [(&'static str, Body); 4] = [
+        ("getHours", |args, _| whole_units(args, 3_600_000_000_000)),
+        ("getMinutes", |args, _| whole_units(args, 60_000_000_000)),
+        ("getSeconds", |args, _| whole_units(args, 1_000_000_000)),
+        ("getMilliseconds", |args, _| whole_units(args, 1_000_000)),
     ];
-    let dates = of_dates.into_iter().map(|(name, body)| {
+    let dates = timestamp_getters.into_iter().map(|(name, body)| {
         Function::new(name).member(&[Type::Timestamp], Type::Int, body).member(
             &[Type::Timestamp, Type::String],
             Type::Int,
@@ -35,30 +35,30 @@ pub(super) fn functions() -> Vec<Function> {
         )
     });
     let durations =
-        of_durations.into_iter().map(|(name, body)| Function::new(name).member(&[Type::Duration], Type::Int, body));
+        duration_getters.into_iter().map(|(name, body)| Function::new(name).member(&[Type::Duration], Type::Int, body));
     dates.chain(durations).collect()
 }
 
 /// How many whole `unit`s a duration has.
-fn whole(args: &[Value], unit: i64) -> Result<Value, Error> {
+fn whole_units(args: &[Value], unit: i64) -> Result<Value, Error> {
     match args {
         [Value::Duration(nanoseconds)] => Ok(Value::Int(nanoseconds / unit)),
         _ => Err(Error::no_such_overload()),
     }
 }
 
-/// A part of a date, in UTC or in the zone that is given.
+/// A part of a date, in UTC or in the given time zone.
 fn part(args: &[Value], part: fn(&Zoned) -> i64) -> Result<Value, Error> {
     let (at, zone) = match args {
         [Value::Timestamp(at)] => (at, TimeZone::UTC),
-        [Value::Timestamp(at), Value::String(name)] => (at, zone(name)?),
+        [Value::Timestamp(at), Value::String(name)] => (at, parse_zone(name)?),
         _ => return Err(Error::no_such_overload()),
     };
     Ok(Value::Int(part(&at.to_zoned(zone))))
 }
 
 /// Parses a time zone name or a UTC offset such as `-08:00`.
-fn zone(name: &str) -> Result<TimeZone, Error> {
+fn parse_zone(name: &str) -> Result<TimeZone, Error> {
     let Some((hours, minutes)) = name.split_once(':') else {
         return match name {
             "" | "UTC" => Ok(TimeZone::UTC),
@@ -68,8 +68,8 @@ fn zone(name: &str) -> Result<TimeZone, Error> {
         };
     };
     let number = |text: &str| {
-        let wrong = || Error::evaluate(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
-        text.parse::<i32>().map_err(|_| wrong())
+        let parse_error = || Error::evaluate(format!("strconv.Atoi: parsing {text:?}: invalid syntax"));
+        text.parse::<i32>().map_err(|_| parse_error())
     };
     let (hours, minutes) = (number(hours)?, number(minutes)?);
     if !(0..60).contains(&minutes) {

@@ -19,7 +19,7 @@ pub(super) fn expand(
     name: &str,
     target: Option<Expr>,
     mut args: Vec<Expr>,
-    binds: bool,
+    bind_enabled: bool,
 ) -> Result<Expr, MacroError> {
     let Some(target) = target else {
         return match (name, args.len()) {
@@ -27,26 +27,26 @@ pub(super) fn expand(
             _ => Ok(Expr::call(at, name, args)),
         };
     };
-    let make = Expander { at, target, args };
-    match (name, make.args.len()) {
-        ("all" | "exists" | "exists_one" | "existsOne", 2 | 3) => make.quantifier(name),
-        ("map", 2 | 3) | ("filter", 2) => make.one_variable_list(name == "filter"),
-        ("transformList", 3 | 4) => make.two_variables(name),
-        ("transformMap" | "transformMapEntry", 3 | 4) => make.two_variables(name),
-        ("optMap" | "optFlatMap", 2) => make.optional(name),
-        ("sortBy", 2) => make.sort_by(),
-        ("bind", 3) if binds && matches!(&make.target.kind, Kind::Ident(name) if &**name == "cel") => {
-            make.named_value()
+    let expander = Expander { at, target, args };
+    match (name, expander.args.len()) {
+        ("all" | "exists" | "exists_one" | "existsOne", 2 | 3) => expander.quantifier(name),
+        ("map", 2 | 3) | ("filter", 2) => expander.map_or_filter(name == "filter"),
+        ("transformList", 3 | 4) => expander.transform(name),
+        ("transformMap" | "transformMapEntry", 3 | 4) => expander.transform(name),
+        ("optMap" | "optFlatMap", 2) => expander.optional(name),
+        ("sortBy", 2) => expander.sort_by(),
+        ("bind", 3) if bind_enabled && matches!(&expander.target.kind, Kind::Ident(name) if &**name == "cel") => {
+            expander.cel_bind()
         }
-        _ => Ok(Expr::method(at, name, make.target, make.args)),
+        _ => Ok(Expr::method(at, name, expander.target, expander.args)),
     }
 }
 
 /// `has(a.b)`: whether the field is present.
 fn has(at: u32, arg: Expr) -> Result<Expr, MacroError> {
     match arg.kind {
-        Kind::Select { operand, field, how: Access::Value } => {
-            Ok(Expr::new(at, Kind::Select { operand, field, how: Access::Has }))
+        Kind::Select { operand, field, access: Access::Value } => {
+            Ok(Expr::new(at, Kind::Select { operand, field, access: Access::Has }))
         }
         _ => Err((arg.at, "invalid argument to has() macro".to_owned())),
     }
@@ -117,22 +117,22 @@ impl Expander {
     fn quantifier(mut self, name: &str) -> Result<Expr, MacroError> {
         let count = self.args.len() - 1;
         let names = self.variables(count, "argument must be a simple name")?;
-        let (_, test) = self.filter_and_last();
+        let (_, predicate) = self.filter_and_last();
         let keep_looping = |this: &Self, value| this.call(operator::NOT_STRICTLY_FALSE, vec![value]);
         let (init, condition, step, result) = match name {
             "all" => {
                 let condition = keep_looping(&self, self.accumulator());
-                let step = self.call(operator::AND, vec![self.accumulator(), test]);
+                let step = self.call(operator::AND, vec![self.accumulator(), predicate]);
                 (self.literal(true), condition, step, self.accumulator())
             }
             "exists" => {
                 let condition = keep_looping(&self, self.call(operator::NOT, vec![self.accumulator()]));
-                let step = self.call(operator::OR, vec![self.accumulator(), test]);
+                let step = self.call(operator::OR, vec![self.accumulator(), predicate]);
                 (self.literal(false), condition, step, self.accumulator())
             }
             _ => {
-                let more = self.call(operator::ADD, vec![self.accumulator(), self.literal(1_i64)]);
-                let step = self.filtered(Some(test), more);
+                let updated = self.call(operator::ADD, vec![self.accumulator(), self.literal(1_i64)]);
+                let step = self.filtered(Some(predicate), updated);
                 let result = self.call(operator::EQUALS, vec![self.accumulator(), self.literal(1_i64)]);
                 (self.literal(0_i64), self.literal(true), step, result)
             }
@@ -141,30 +141,30 @@ impl Expander {
     }
 
     /// `map` and `filter`.
-    fn one_variable_list(mut self, keeps: bool) -> Result<Expr, MacroError> {
+    fn map_or_filter(mut self, is_filter: bool) -> Result<Expr, MacroError> {
         let names = self.variables(1, "argument is not an identifier")?;
         let (filter, last) = self.filter_and_last();
-        let (filter, item) = if keeps { (Some(last), Expr::ident(self.at, &names.0)) } else { (filter, last) };
-        let more = self.call(operator::ADD, vec![self.accumulator(), self.list(vec![item])]);
-        let step = self.filtered(filter, more);
+        let (filter, item) = if is_filter { (Some(last), Expr::ident(self.at, &names.0)) } else { (filter, last) };
+        let updated = self.call(operator::ADD, vec![self.accumulator(), self.list(vec![item])]);
+        let step = self.filtered(filter, updated);
         let (init, condition, result) = (self.list(Vec::new()), self.literal(true), self.accumulator());
         Ok(self.fold(names, init, condition, step, result))
     }
 
     /// `transformList`, `transformMap` and `transformMapEntry`.
-    fn two_variables(mut self, name: &str) -> Result<Expr, MacroError> {
+    fn transform(mut self, name: &str) -> Result<Expr, MacroError> {
         let names = self.variables(2, "argument must be a simple name")?;
         let (filter, last) = self.filter_and_last();
         let empty =
             if name == "transformList" { self.list(Vec::new()) } else { Expr::new(self.at, Kind::Map(Vec::new())) };
-        let more = match name {
+        let updated = match name {
             "transformList" => self.call(operator::ADD, vec![self.accumulator(), self.list(vec![last])]),
             "transformMap" => {
                 self.call("cel.@mapInsert", vec![self.accumulator(), Expr::ident(self.at, &names.0), last])
             }
             _ => self.call("cel.@mapInsert", vec![self.accumulator(), last]),
         };
-        let step = self.filtered(filter, more);
+        let step = self.filtered(filter, updated);
         let (condition, result) = (self.literal(true), self.accumulator());
         Ok(self.fold(names, empty, condition, step, result))
     }
@@ -173,9 +173,9 @@ impl Expander {
     fn optional(mut self, name: &str) -> Result<Expr, MacroError> {
         let message = format!("{name}() variable name must be a simple identifier");
         let (variable, _) = self.variables(1, &message)?;
-        let (_, inside) = self.filter_and_last();
+        let (_, body) = self.filter_and_last();
         let value = Expr::method(self.at, "value", self.target.clone(), Vec::new());
-        let mut result = self.bind(&variable, value, inside);
+        let mut result = self.bind(&variable, value, body);
         if name == "optMap" {
             result = self.call("optional.of", vec![result]);
         }
@@ -187,19 +187,19 @@ impl Expander {
     fn sort_by(mut self) -> Result<Expr, MacroError> {
         const INPUT: &str = "@__sortBy_input__";
         if matches!(self.target.kind, Kind::Literal(_) | Kind::Map(_) | Kind::Struct { .. }) {
-            let what = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
-            return Err((self.target.at, what.to_owned()));
+            let message = "sortBy can only be applied to a list, identifier, comprehension, call or select expression";
+            return Err((self.target.at, message.to_owned()));
         }
         let input = Expr::ident(self.at, INPUT);
         let args = std::mem::take(&mut self.args);
-        let keys = Self { at: self.at, target: input.clone(), args }.one_variable_list(false)?;
+        let keys = Self { at: self.at, target: input.clone(), args }.map_or_filter(false)?;
         let sorted = Expr::method(self.at, "@sortByAssociatedKeys", input, vec![keys]);
         let target = self.target.clone();
         Ok(self.bind(INPUT, target, sorted))
     }
 
     /// `cel.bind(name, value, result)`
-    fn named_value(mut self) -> Result<Expr, MacroError> {
+    fn cel_bind(mut self) -> Result<Expr, MacroError> {
         let (name, _) = self.variables(1, "cel.bind() variable names must be simple identifiers")?;
         let (value, result) = self.filter_and_last();
         let value = value.unwrap_or_else(|| self.literal(false));

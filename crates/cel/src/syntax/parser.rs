@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::escapes::unquote;
-use super::lexer::{Token, Word, words};
+use super::lexer::{Token, TokenKind, tokenize};
 use super::macros;
 use crate::ast::{Access, Entry, Expr, Field, Item, Kind, operator};
 use crate::source::Issues;
@@ -42,7 +42,7 @@ const RESERVED: [&str; 17] = [
 ];
 
 /// Binary operators, from the lowest precedence. All are left-associative.
-const LEVELS: [&[(&str, &str)]; 3] = [
+const PRECEDENCE_LEVELS: [&[(&str, &str)]; 3] = [
     &[
         ("<", operator::LESS),
         ("<=", operator::LESS_EQUALS),
@@ -62,98 +62,98 @@ pub fn is_keyword(word: &str) -> bool {
     matches!(word, "true" | "false" | "null" | "in") || RESERVED.contains(&word)
 }
 
-/// Parses `source` and expands macros, including `cel.bind` if `binds`.
-pub(crate) fn parse(source: &str, binds: bool) -> Result<Expr, Issues> {
+/// Parses `source` and expands macros, including `cel.bind` if `bind_enabled`.
+pub(crate) fn parse(source: &str, bind_enabled: bool) -> Result<Expr, Issues> {
     let mut issues = Issues::new(source);
     let length = source.chars().count();
     if length > MAX_LENGTH {
         issues.add_general(format!("expression code point size exceeds limit: size: {length}, limit {MAX_LENGTH}"));
         return Err(issues);
     }
-    let words = words(source, &mut issues);
-    let mut parser = Parser { words, next: 0, issues, depth: 0, binds };
-    match parser.whole() {
+    let tokens = tokenize(source, &mut issues);
+    let mut parser = Parser { tokens, next: 0, issues, depth: 0, bind_enabled };
+    match parser.parse_all() {
         Ok(expr) if parser.issues.is_empty() => Ok(expr),
         _ => Err(parser.issues),
     }
 }
 
 /// An error was reported from which the parser cannot recover.
-struct Stop;
+struct Abort;
 
 struct Parser<'a> {
-    words: Vec<Word<'a>>,
+    tokens: Vec<Token<'a>>,
     next: usize,
     issues: Issues,
     depth: u16,
-    binds: bool,
+    bind_enabled: bool,
 }
 
 impl<'a> Parser<'a> {
     /// The next token. The parser never advances past the end-of-input token.
-    fn word(&self) -> Word<'a> {
-        self.ahead(0)
+    fn peek(&self) -> Token<'a> {
+        self.peek_nth(0)
     }
 
-    fn ahead(&self, by: usize) -> Word<'a> {
-        let end = Word { token: Token::End, text: "<EOF>", at: 0 };
-        self.words.get(self.next + by).or(self.words.last()).copied().unwrap_or(end)
+    fn peek_nth(&self, n: usize) -> Token<'a> {
+        let end = Token { kind: TokenKind::End, text: "<EOF>", at: 0 };
+        self.tokens.get(self.next + n).or(self.tokens.last()).copied().unwrap_or(end)
     }
 
-    fn take(&mut self) -> Word<'a> {
-        let word = self.word();
-        self.next += usize::from(word.token != Token::End);
-        word
+    fn advance(&mut self) -> Token<'a> {
+        let token = self.peek();
+        self.next += usize::from(token.kind != TokenKind::End);
+        token
     }
 
     /// Consumes `symbol` if it is next.
-    fn accept(&mut self, symbol: &str) -> Option<Word<'a>> {
-        self.word().is(symbol).then(|| self.take())
+    fn accept(&mut self, symbol: &str) -> Option<Token<'a>> {
+        self.peek().is(symbol).then(|| self.advance())
     }
 
-    fn syntax(&mut self, at: u32, message: impl AsRef<str>) -> Stop {
+    fn syntax_error(&mut self, at: u32, message: impl AsRef<str>) -> Abort {
         self.issues.add(at, format!("Syntax error: {}", message.as_ref()));
-        Stop
+        Abort
     }
 
     /// Consumes `symbol`, which must be next. `expected` lists the alternatives for the error message.
-    fn expect(&mut self, symbol: &str, expected: &str) -> Result<Word<'a>, Stop> {
-        if let Some(word) = self.accept(symbol) {
-            return Ok(word);
+    fn expect(&mut self, symbol: &str, expected: &str) -> Result<Token<'a>, Abort> {
+        if let Some(token) = self.accept(symbol) {
+            return Ok(token);
         }
-        let word = self.word();
-        if word.token != Token::End && self.ahead(1).is(symbol) {
-            self.syntax(word.at, format!("extraneous input '{}' expecting {expected}", word.text));
-            self.take();
-            return Ok(self.take());
+        let token = self.peek();
+        if token.kind != TokenKind::End && self.peek_nth(1).is(symbol) {
+            self.syntax_error(token.at, format!("extraneous input '{}' expecting {expected}", token.text));
+            self.advance();
+            return Ok(self.advance());
         }
-        Err(match word.token {
-            Token::End => self.syntax(word.at, format!("missing '{symbol}' at '<EOF>'")),
-            _ => self.syntax(word.at, format!("mismatched input '{}' expecting {expected}", word.text)),
+        Err(match token.kind {
+            TokenKind::End => self.syntax_error(token.at, format!("missing '{symbol}' at '<EOF>'")),
+            _ => self.syntax_error(token.at, format!("mismatched input '{}' expecting {expected}", token.text)),
         })
     }
 
     /// Checks a node against the height and size limits.
-    fn node(&mut self, expr: Expr) -> Result<Expr, Stop> {
+    fn check_limits(&mut self, expr: Expr) -> Result<Expr, Abort> {
         if expr.height > MAX_HEIGHT || expr.count > MAX_NODES { Err(self.too_deep()) } else { Ok(expr) }
     }
 
-    fn too_deep(&mut self) -> Stop {
+    fn too_deep(&mut self) -> Abort {
         self.issues.add_general(format!("expression recursion limit exceeded: {MAX_DEPTH}"));
-        Stop
+        Abort
     }
 
-    fn whole(&mut self) -> Result<Expr, Stop> {
+    fn parse_all(&mut self) -> Result<Expr, Abort> {
         let expr = self.expr()?;
-        let word = self.word();
-        if word.token == Token::End {
+        let token = self.peek();
+        if token.kind == TokenKind::End {
             return Ok(expr);
         }
-        let how = if self.ahead(1).token == Token::End { "extraneous" } else { "mismatched" };
-        Err(self.syntax(word.at, format!("{how} input '{}' expecting <EOF>", word.text)))
+        let problem = if self.peek_nth(1).kind == TokenKind::End { "extraneous" } else { "mismatched" };
+        Err(self.syntax_error(token.at, format!("{problem} input '{}' expecting <EOF>", token.text)))
     }
 
-    fn expr(&mut self) -> Result<Expr, Stop> {
+    fn expr(&mut self) -> Result<Expr, Abort> {
         self.depth += 1;
         if self.depth > MAX_DEPTH {
             return Err(self.too_deep());
@@ -161,11 +161,11 @@ impl<'a> Parser<'a> {
         let condition = self.logical("||", operator::OR)?;
         let expr = match self.accept("?") {
             None => condition,
-            Some(mark) => {
-                let yes = self.logical("||", operator::OR)?;
+            Some(op) => {
+                let if_true = self.logical("||", operator::OR)?;
                 self.expect(":", "':'")?;
-                let no = self.expr()?;
-                self.node(Expr::call(mark.at, operator::IF, vec![condition, yes, no]))?
+                let if_false = self.expr()?;
+                self.check_limits(Expr::call(op.at, operator::IF, vec![condition, if_true, if_false]))?
             }
         };
         self.depth -= 1;
@@ -174,49 +174,53 @@ impl<'a> Parser<'a> {
 
     /// Parses terms joined by `||`, or by `&&` within them. All terms of a level form one node, since their order does
     /// not matter.
-    fn logical(&mut self, symbol: &str, function: &str) -> Result<Expr, Stop> {
+    fn logical(&mut self, symbol: &str, function: &str) -> Result<Expr, Abort> {
         let term = |parser: &mut Self| match function {
             operator::OR => parser.logical("&&", operator::AND),
             _ => parser.binary(0),
         };
         let first = term(self)?;
-        let Some(mark) = self.accept(symbol) else { return Ok(first) };
+        let Some(op) = self.accept(symbol) else { return Ok(first) };
         let mut terms = vec![first, term(self)?];
         while self.accept(symbol).is_some() {
             terms.push(term(self)?);
         }
-        self.node(Expr::call(mark.at, function, terms))
+        self.check_limits(Expr::call(op.at, function, terms))
     }
 
-    fn binary(&mut self, level: usize) -> Result<Expr, Stop> {
-        let Some(operators) = LEVELS.get(level) else { return self.unary() };
+    fn binary(&mut self, level: usize) -> Result<Expr, Abort> {
+        let Some(operators) = PRECEDENCE_LEVELS.get(level) else { return self.unary() };
         let mut left = self.binary(level + 1)?;
-        while let Some((_, function)) = operators.iter().find(|(symbol, _)| self.word().is(symbol)) {
-            let at = self.take().at;
+        while let Some((_, function)) = operators.iter().find(|(symbol, _)| self.peek().is(symbol)) {
+            let at = self.advance().at;
             let right = self.binary(level + 1)?;
-            left = self.node(Expr::call(at, function, vec![left, right]))?;
+            left = self.check_limits(Expr::call(at, function, vec![left, right]))?;
         }
         Ok(left)
     }
 
-    fn unary(&mut self) -> Result<Expr, Stop> {
+    fn unary(&mut self) -> Result<Expr, Abort> {
         for (symbol, function) in [("!", operator::NOT), ("-", operator::NEGATE)] {
-            let first = self.word();
-            if !first.is(symbol) || (symbol == "-" && matches!(self.ahead(1).token, Token::Int | Token::Float)) {
+            let first = self.peek();
+            if !first.is(symbol)
+                || (symbol == "-" && matches!(self.peek_nth(1).kind, TokenKind::Int | TokenKind::Float))
+            {
                 continue;
             }
             let mut odd = false;
-            while self.word().is(symbol) && !matches!(self.ahead(1).token, Token::Int | Token::Float if symbol == "-") {
-                self.take();
+            while self.peek().is(symbol)
+                && !matches!(self.peek_nth(1).kind, TokenKind::Int | TokenKind::Float if symbol == "-")
+            {
+                self.advance();
                 odd = !odd;
             }
             let operand = self.member()?;
-            return if odd { self.node(Expr::call(first.at, function, vec![operand])) } else { Ok(operand) };
+            return if odd { self.check_limits(Expr::call(first.at, function, vec![operand])) } else { Ok(operand) };
         }
         self.member()
     }
 
-    fn member(&mut self) -> Result<Expr, Stop> {
+    fn member(&mut self) -> Result<Expr, Abort> {
         let mut expr = self.primary()?;
         loop {
             if let Some(dot) = self.accept(".") {
@@ -229,36 +233,36 @@ impl<'a> Parser<'a> {
             } else {
                 return Ok(expr);
             }
-            expr = self.node(expr)?;
+            expr = self.check_limits(expr)?;
         }
     }
 
-    /// What follows a dot.
-    fn selection(&mut self, operand: Expr, dot: u32) -> Result<Expr, Stop> {
-        let how = if self.accept("?").is_some() { Access::Optional } else { Access::Value };
-        let name = self.word();
-        match name.token {
-            Token::Identifier if how == Access::Value && self.ahead(1).is("(") => {
-                self.take();
-                let bracket = self.take().at;
+    /// Parses what follows a dot.
+    fn selection(&mut self, operand: Expr, dot: u32) -> Result<Expr, Abort> {
+        let access = if self.accept("?").is_some() { Access::Optional } else { Access::Value };
+        let name = self.peek();
+        match name.kind {
+            TokenKind::Identifier if access == Access::Value && self.peek_nth(1).is("(") => {
+                self.advance();
+                let bracket = self.advance().at;
                 let args = self.arguments()?;
                 self.call(bracket, name.text, Some(operand), args)
             }
-            Token::Identifier | Token::Escaped => {
-                self.take();
+            TokenKind::Identifier | TokenKind::QuotedIdentifier => {
+                self.advance();
                 let field = Arc::from(name.text.trim_matches('`'));
-                Ok(Expr::new(dot, Kind::Select { operand: Box::new(operand), field, how }))
+                Ok(Expr::new(dot, Kind::Select { operand: Box::new(operand), field, access }))
             }
-            Token::Symbol(word @ ("true" | "false" | "null")) => {
-                Err(self.syntax(name.at, format!("mismatched input '{word}' expecting IDENTIFIER")))
+            TokenKind::Symbol(keyword @ ("true" | "false" | "null")) => {
+                Err(self.syntax_error(name.at, format!("mismatched input '{keyword}' expecting IDENTIFIER")))
             }
-            Token::End => Err(self.syntax(name.at, "no viable alternative at input '.'")),
-            _ => Err(self.syntax(name.at, format!("no viable alternative at input '.{}'", name.text))),
+            TokenKind::End => Err(self.syntax_error(name.at, "no viable alternative at input '.'")),
+            _ => Err(self.syntax_error(name.at, format!("no viable alternative at input '.{}'", name.text))),
         }
     }
 
-    /// Arguments up to the closing bracket.
-    fn arguments(&mut self) -> Result<Vec<Expr>, Stop> {
+    /// Parses arguments up to the closing parenthesis.
+    fn arguments(&mut self) -> Result<Vec<Expr>, Abort> {
         let mut args = Vec::new();
         if self.accept(")").is_some() {
             return Ok(args);
@@ -273,62 +277,61 @@ impl<'a> Parser<'a> {
     }
 
     /// Builds a call, or expands the macro of that name.
-    fn call(&mut self, at: u32, name: &str, target: Option<Expr>, args: Vec<Expr>) -> Result<Expr, Stop> {
-        let expr = match macros::expand(at, name, target, args, self.binds) {
+    fn call(&mut self, at: u32, name: &str, target: Option<Expr>, args: Vec<Expr>) -> Result<Expr, Abort> {
+        let expr = match macros::expand(at, name, target, args, self.bind_enabled) {
             Ok(expr) => expr,
             Err((at, message)) => {
                 self.issues.add(at, message);
                 Expr::literal(at, Value::Null)
             }
         };
-        self.node(expr)
+        self.check_limits(expr)
     }
 
-    fn primary(&mut self) -> Result<Expr, Stop> {
-        let word = self.word();
-        if !word.begins_expression() {
-            return self.no_expression();
+    fn primary(&mut self) -> Result<Expr, Abort> {
+        let token = self.peek();
+        if !token.begins_expression() {
+            return self.expected_expression();
         }
-        let word = self.take();
-        match word.token {
-            Token::Symbol("(") => {
-                let inside = self.expr()?;
+        let token = self.advance();
+        match token.kind {
+            TokenKind::Symbol("(") => {
+                let inner = self.expr()?;
                 self.expect(")", "')'")?;
-                Ok(inside)
+                Ok(inner)
             }
-            Token::Symbol("[") => self.list(word.at),
-            Token::Symbol("{") => self.map(word.at),
-            Token::Symbol(".") => match self.word().token {
-                Token::Identifier => {
-                    let name = self.take();
-                    self.named(name, true)
+            TokenKind::Symbol("[") => self.list(token.at),
+            TokenKind::Symbol("{") => self.map(token.at),
+            TokenKind::Symbol(".") => match self.peek().kind {
+                TokenKind::Identifier => {
+                    let name = self.advance();
+                    self.ident_or_call(name, true)
                 }
-                _ => {
-                    Err(self.syntax(self.word().at, format!("no viable alternative at input '.{}'", self.word().text)))
-                }
+                _ => Err(self
+                    .syntax_error(self.peek().at, format!("no viable alternative at input '.{}'", self.peek().text))),
             },
-            Token::Identifier => self.named(word, false),
-            _ => self.literal(word),
+            TokenKind::Identifier => self.ident_or_call(token, false),
+            _ => self.literal(token),
         }
     }
 
     /// Reports that an expression was expected, and recovers if one starts at the next token.
-    fn no_expression(&mut self) -> Result<Expr, Stop> {
-        let word = self.take();
-        if word.token != Token::End && self.word().begins_expression() {
-            self.syntax(word.at, format!("extraneous input '{}' expecting {FIRST_TOKENS}", word.text));
+    fn expected_expression(&mut self) -> Result<Expr, Abort> {
+        let token = self.advance();
+        if token.kind != TokenKind::End && self.peek().begins_expression() {
+            self.syntax_error(token.at, format!("extraneous input '{}' expecting {FIRST_TOKENS}", token.text));
             return self.primary();
         }
-        let stop = self.syntax(word.at, format!("mismatched input '{}' expecting {FIRST_TOKENS}", word.text));
-        let end = self.word();
-        if word.token != Token::End && end.token == Token::End {
-            self.syntax(end.at, format!("mismatched input '<EOF>' expecting {FIRST_TOKENS}"));
+        let abort = self.syntax_error(token.at, format!("mismatched input '{}' expecting {FIRST_TOKENS}", token.text));
+        let end = self.peek();
+        if token.kind != TokenKind::End && end.kind == TokenKind::End {
+            self.syntax_error(end.at, format!("mismatched input '<EOF>' expecting {FIRST_TOKENS}"));
         }
-        Err(stop)
+        Err(abort)
     }
 
     /// Parses a variable, a function call or an object literal.
-    fn named(&mut self, first: Word<'a>, from_root: bool) -> Result<Expr, Stop> {
+    fn ident_or_call(&mut self, first: Token<'a>, from_root: bool) -> Result<Expr, Abort> {
         if let Some(expr) = self.object(first, from_root)? {
             return Ok(expr);
         }
@@ -351,34 +354,34 @@ impl<'a> Parser<'a> {
     }
 
     /// Parses `a.b.C{field: value}`, if it starts here.
-    fn object(&mut self, first: Word<'a>, from_root: bool) -> Result<Option<Expr>, Stop> {
+    fn object(&mut self, first: Token<'a>, from_root: bool) -> Result<Option<Expr>, Abort> {
         let mut name = first.text.to_owned();
-        let mut ahead = 0;
-        while self.ahead(ahead).is(".") && self.ahead(ahead + 1).token == Token::Identifier {
+        let mut offset = 0;
+        while self.peek_nth(offset).is(".") && self.peek_nth(offset + 1).kind == TokenKind::Identifier {
             name.push('.');
-            name.push_str(self.ahead(ahead + 1).text);
-            ahead += 2;
+            name.push_str(self.peek_nth(offset + 1).text);
+            offset += 2;
         }
-        if !self.ahead(ahead).is("{") {
+        if !self.peek_nth(offset).is("{") {
             return Ok(None);
         }
         if from_root {
             name.insert(0, '.');
         }
-        self.next += ahead;
-        let bracket = self.take().at;
+        self.next += offset;
+        let bracket = self.advance().at;
         let mut fields = Vec::new();
         while self.accept("}").is_none() {
             let optional = self.accept("?").is_some();
-            let field = self.word();
-            if !matches!(field.token, Token::Identifier | Token::Escaped) {
+            let field = self.peek();
+            if !matches!(field.kind, TokenKind::Identifier | TokenKind::QuotedIdentifier) {
                 let message = format!(
                     "mismatched input '{}' expecting {{'}}', ',', '?', IDENTIFIER, ESC_IDENTIFIER}}",
                     field.text
                 );
-                return Err(self.syntax(field.at, message));
+                return Err(self.syntax_error(field.at, message));
             }
-            self.take();
+            self.advance();
             let colon = self.expect(":", "':'")?.at;
             let value = self.expr()?;
             fields.push(Field { at: colon, name: field.text.trim_matches('`').into(), value, optional });
@@ -387,11 +390,11 @@ impl<'a> Parser<'a> {
                 break;
             }
         }
-        let expr = Expr::new(bracket, Kind::Struct { name: name.into(), fields, of: None });
-        self.node(expr).map(Some)
+        let expr = Expr::new(bracket, Kind::Struct { name: name.into(), fields, object_type: None });
+        self.check_limits(expr).map(Some)
     }
 
-    fn list(&mut self, at: u32) -> Result<Expr, Stop> {
+    fn list(&mut self, at: u32) -> Result<Expr, Abort> {
         let mut items = Vec::new();
         while self.accept("]").is_none() {
             let optional = self.accept("?").is_some();
@@ -401,15 +404,15 @@ impl<'a> Parser<'a> {
                 break;
             }
         }
-        self.node(Expr::new(at, Kind::List(items)))
+        self.check_limits(Expr::new(at, Kind::List(items)))
     }
 
-    fn map(&mut self, at: u32) -> Result<Expr, Stop> {
+    fn map(&mut self, at: u32) -> Result<Expr, Abort> {
         let mut entries = Vec::new();
         while self.accept("}").is_none() {
-            if self.word().token == Token::End {
+            if self.peek().kind == TokenKind::End {
                 let expected = FIRST_TOKENS.replacen("'(', '.', '-', '!', ", "'}', '(', '.', ',', '-', '!', '?', ", 1);
-                return Err(self.syntax(self.word().at, format!("mismatched input '<EOF>' expecting {expected}")));
+                return Err(self.syntax_error(self.peek().at, format!("mismatched input '<EOF>' expecting {expected}")));
             }
             let optional = self.accept("?").is_some();
             let key = self.expr()?;
@@ -420,24 +423,24 @@ impl<'a> Parser<'a> {
                 break;
             }
         }
-        self.node(Expr::new(at, Kind::Map(entries)))
+        self.check_limits(Expr::new(at, Kind::Map(entries)))
     }
 
-    fn literal(&mut self, word: Word<'a>) -> Result<Expr, Stop> {
+    fn literal(&mut self, token: Token<'a>) -> Result<Expr, Abort> {
         // A sign is part of the number literal, so that the minimum integer can be written.
-        let (sign, number) = if word.is("-") { ("-", self.take()) } else { ("", word) };
+        let (sign, number) = if token.is("-") { ("-", self.advance()) } else { ("", token) };
         let text = number.text;
-        let value = match number.token {
-            Token::Symbol("true") => Ok(Value::Bool(true)),
-            Token::Symbol("false") => Ok(Value::Bool(false)),
-            Token::Symbol("null") => Ok(Value::Null),
-            Token::Int => match text.strip_prefix("0x") {
+        let value = match number.kind {
+            TokenKind::Symbol("true") => Ok(Value::Bool(true)),
+            TokenKind::Symbol("false") => Ok(Value::Bool(false)),
+            TokenKind::Symbol("null") => Ok(Value::Null),
+            TokenKind::Int => match text.strip_prefix("0x") {
                 Some(hex) => i64::from_str_radix(&format!("{sign}{hex}"), 16),
                 None => format!("{sign}{text}").parse(),
             }
             .map(Value::Int)
             .map_err(|_| "invalid int literal"),
-            Token::Uint => {
+            TokenKind::Uint => {
                 let text = &text[..text.len() - 1];
                 match text.strip_prefix("0x") {
                     Some(hex) => u64::from_str_radix(hex, 16),
@@ -446,21 +449,23 @@ impl<'a> Parser<'a> {
                 .map(Value::Uint)
                 .map_err(|_| "invalid uint literal")
             }
-            Token::Float => match format!("{sign}{text}").parse::<f64>() {
+            TokenKind::Float => match format!("{sign}{text}").parse::<f64>() {
                 Ok(value) if value.is_finite() => Ok(Value::Double(value)),
                 _ => Err("invalid double literal"),
             },
-            Token::String => {
+            TokenKind::String => {
                 let bytes = unquote(text, false);
                 bytes.and_then(|b| String::from_utf8(b).map_err(|_| "invalid unicode code point")).map(Value::string)
             }
-            Token::Bytes => unquote(&text[1..], true).map(|bytes| Value::Bytes(bytes.into())),
-            _ => return Err(self.syntax(number.at, format!("mismatched input '{text}' expecting {FIRST_TOKENS}"))),
+            TokenKind::Bytes => unquote(&text[1..], true).map(|bytes| Value::Bytes(bytes.into())),
+            _ => {
+                return Err(self.syntax_error(number.at, format!("mismatched input '{text}' expecting {FIRST_TOKENS}")));
+            }
         };
         Ok(Expr::literal(
-            word.at,
+            token.at,
             value.unwrap_or_else(|message| {
-                self.issues.add(word.at, message);
+                self.issues.add(token.at, message);
                 Value::Null
             }),
         ))

@@ -25,7 +25,7 @@ impl Value {
             },
             (Self::Type(a), Self::Type(b)) => a.name() == b.name(),
             (Self::Opaque(a), Self::Opaque(b)) => a.type_name() == b.type_name() && a.equals(b.as_ref()),
-            (a, b) => numbers(a, b) == Some(Some(Ordering::Equal)),
+            (a, b) => compare_numbers(a, b) == Some(Some(Ordering::Equal)),
         }
     }
 
@@ -37,7 +37,7 @@ impl Value {
             (Self::Bytes(a), Self::Bytes(b)) => Ok(a.cmp(b)),
             (Self::Duration(a), Self::Duration(b)) => Ok(a.cmp(b)),
             (Self::Timestamp(a), Self::Timestamp(b)) => Ok(a.cmp(b)),
-            (a, b) => match numbers(a, b) {
+            (a, b) => match compare_numbers(a, b) {
                 Some(Some(ordering)) => Ok(ordering),
                 Some(None) => Err(Error::evaluate("NaN values cannot be ordered")),
                 None => Err(Error::no_such_overload()),
@@ -47,16 +47,16 @@ impl Value {
 }
 
 /// Compares two numbers. Returns `None` if either is not numeric, and `Some(None)` if either is NaN.
-fn numbers(a: &Value, b: &Value) -> Option<Option<Ordering>> {
-    let whole = |value: &Value| match value {
+fn compare_numbers(a: &Value, b: &Value) -> Option<Option<Ordering>> {
+    let as_integer = |value: &Value| match value {
         Value::Int(value) => Some(i128::from(*value)),
         Value::Uint(value) => Some(i128::from(*value)),
         _ => None,
     };
     Some(match (a, b) {
         (Value::Double(a), Value::Double(b)) => a.partial_cmp(b),
-        (Value::Double(a), b) => a.partial_cmp(&(whole(b)? as f64)),
-        (a, Value::Double(b)) => (whole(a)? as f64).partial_cmp(b),
-        (a, b) => Some(whole(a)?.cmp(&whole(b)?)),
+        (Value::Double(a), b) => a.partial_cmp(&(as_integer(b)? as f64)),
+        (a, Value::Double(b)) => (as_integer(a)? as f64).partial_cmp(b),
+        (a, b) => Some(as_integer(a)?.cmp(&as_integer(b)?)),
     })
 }

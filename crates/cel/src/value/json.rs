@@ -7,7 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map as Object, Number, Value as Json};
 use trireme_machinery::time;
 
-use super::{Key, Map, Value, seconds};
+use super::{Key, Map, Value, format_seconds};
 use crate::error::Error;
 
 /// Converts JSON without a schema: objects become maps, and integers become `int`.
@@ -37,11 +37,11 @@ pub fn to_json(value: &Value) -> Result<Json, Error> {
         Value::Uint(value) => Json::from(*value),
         Value::Double(value) => match Number::from_f64(*value) {
             Some(number) => Json::Number(number),
-            None => return Err(Error::evaluate(format!("{value} has no form in JSON"))),
+            None => return Err(Error::evaluate(format!("{value} cannot be represented in JSON"))),
         },
         Value::String(text) => Json::from(&**text),
         Value::Bytes(bytes) => Json::from(STANDARD.encode(bytes)),
-        Value::Duration(nanoseconds) => Json::from(seconds(*nanoseconds)),
+        Value::Duration(nanoseconds) => Json::from(format_seconds(*nanoseconds)),
         Value::Timestamp(at) => Json::from(time::format(*at)),
         Value::List(list) => Json::Array(list.iter().map(to_json).collect::<Result<_, _>>()?),
         Value::Map(map) => {

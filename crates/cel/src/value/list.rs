@@ -6,9 +6,9 @@ use super::Value;
 use super::index::Index;
 
 /// Concatenations of up to this many elements are copied.
-const SHORT: usize = 64;
+const MAX_COPY_LEN: usize = 64;
 /// The maximum nesting depth of lazy concatenations.
-const NESTED: usize = 64;
+const MAX_CONCAT_DEPTH: usize = 64;
 
 /// A list. Concatenation costs an expression almost nothing, so long lists are concatenated without copying.
 #[derive(Debug, Clone, Default)]
@@ -23,15 +23,15 @@ pub struct List {
 #[derive(Debug, Default)]
 struct Items {
     /// The contiguous elements. For a concatenation they are materialized on demand.
-    whole: OnceLock<Vec<Value>>,
-    sum: Option<Sum>,
+    flat: OnceLock<Vec<Value>>,
+    concat: Option<Concat>,
 }
 
 #[derive(Debug)]
-struct Sum {
+struct Concat {
     parts: [Arc<Items>; 2],
     len: usize,
-    nested: usize,
+    depth: usize,
 }
 
 /// The `x-kubernetes-list-type`, which determines equality and concatenation.
@@ -117,9 +117,9 @@ impl List {
         let mut index = Index::new(&self.kind, &items);
         for item in other.iter() {
             match index.find(&self.kind, &items, item) {
-                Some(place) => {
+                Some(position) => {
                     if matches!(self.kind, ListKind::Map(_)) {
-                        items[place] = item.clone();
+                        items[position] = item.clone();
                     }
                 }
                 None => {
@@ -137,10 +137,11 @@ impl List {
             return false;
         }
         if self.kind == ListKind::Atomic {
-            return self.iter().zip(other.iter()).all(|(mine, theirs)| mine.equals(theirs));
+            return self.iter().zip(other.iter()).all(|(item, other_item)| item.equals(other_item));
         }
-        let (theirs, index) = (other.as_slice(), Index::new(&self.kind, other.as_slice()));
-        self.iter().all(|mine| index.find(&self.kind, theirs, mine).is_some_and(|place| mine.equals(&theirs[place])))
+        let (others, index) = (other.as_slice(), Index::new(&self.kind, other.as_slice()));
+        self.iter()
+            .all(|item| index.find(&self.kind, others, item).is_some_and(|position| item.equals(&others[position])))
     }
 }
 
@@ -148,36 +149,36 @@ impl List {
 
 impl Items {
     fn len(&self) -> usize {
-        self.sum.as_ref().map_or_else(|| self.as_slice().len(), |sum| sum.len)
+        self.concat.as_ref().map_or_else(|| self.as_slice().len(), |concat| concat.len)
     }
 
-    fn nested(&self) -> usize {
-        self.sum.as_ref().map_or(0, |sum| sum.nested)
+    fn depth(&self) -> usize {
+        self.concat.as_ref().map_or(0, |concat| concat.depth)
     }
 
     fn as_slice(&self) -> &[Value] {
-        self.whole.get_or_init(|| {
-            let mut whole = Vec::new();
-            if let Some(sum) = &self.sum {
-                whole.reserve_exact(sum.len);
-                sum.parts.iter().for_each(|part| part.copy_to(&mut whole));
+        self.flat.get_or_init(|| {
+            let mut flat = Vec::new();
+            if let Some(concat) = &self.concat {
+                flat.reserve_exact(concat.len);
+                concat.parts.iter().for_each(|part| part.copy_to(&mut flat));
             }
-            whole
+            flat
         })
     }
 
     fn copy_to(&self, out: &mut Vec<Value>) {
-        match (self.whole.get(), &self.sum) {
-            (Some(whole), _) => out.extend_from_slice(whole),
-            (None, Some(sum)) => sum.parts.iter().for_each(|part| part.copy_to(out)),
+        match (self.flat.get(), &self.concat) {
+            (Some(flat), _) => out.extend_from_slice(flat),
+            (None, Some(concat)) => concat.parts.iter().for_each(|part| part.copy_to(out)),
             (None, None) => {}
         }
     }
 
     fn get(&self, mut index: usize) -> Option<&Value> {
         let mut items = self;
-        while let (None, Some(sum)) = (items.whole.get(), &items.sum) {
-            let [first, second] = &sum.parts;
+        while let (None, Some(concat)) = (items.flat.get(), &items.concat) {
+            let [first, second] = &concat.parts;
             items = match index.checked_sub(first.len()) {
                 None => first,
                 Some(rest) => {
@@ -191,16 +192,16 @@ impl Items {
 
     fn plus(mut first: Arc<Self>, second: &Arc<Self>) -> Arc<Self> {
         // An unshared list, such as a loop's accumulator, grows in place.
-        if let Some(Self { whole, sum: None }) = Arc::get_mut(&mut first) {
-            let mut items = whole.take().unwrap_or_default();
+        if let Some(Self { flat, concat: None }) = Arc::get_mut(&mut first) {
+            let mut items = flat.take().unwrap_or_default();
             second.copy_to(&mut items);
-            *whole = items.into();
+            *flat = items.into();
             return first;
         }
-        let (len, nested) = (first.len() + second.len(), 1 + first.nested().max(second.nested()));
-        if len > SHORT && nested <= NESTED {
-            let sum = Sum { parts: [first, second.clone()], len, nested };
-            return Arc::new(Self { whole: OnceLock::new(), sum: Some(sum) });
+        let (len, depth) = (first.len() + second.len(), 1 + first.depth().max(second.depth()));
+        if len > MAX_COPY_LEN && depth <= MAX_CONCAT_DEPTH {
+            let concat = Concat { parts: [first, second.clone()], len, depth };
+            return Arc::new(Self { flat: OnceLock::new(), concat: Some(concat) });
         }
         let mut items = Vec::with_capacity(len);
         first.copy_to(&mut items);
@@ -211,7 +212,7 @@ impl Items {
 
 impl From<Vec<Value>> for Items {
     fn from(items: Vec<Value>) -> Self {
-        Self { whole: items.into(), sum: None }
+        Self { flat: items.into(), concat: None }
     }
 }
 
@@ -241,29 +242,29 @@ mod tests {
     #[test]
     fn concatenating_long_lists_does_not_copy() {
         let long = numbers(1000);
-        let sum = long.clone().plus(&long).plus(&numbers(1));
-        assert_eq!(sum.len(), 2001);
-        let at = |index| match sum.get(index) {
+        let joined = long.clone().plus(&long).plus(&numbers(1));
+        assert_eq!(joined.len(), 2001);
+        let at = |index| match joined.get(index) {
             Some(Value::Int(number)) => Some(*number),
             _ => None,
         };
         assert_eq!([0, 999, 1001, 2000, 2001].map(at), [Some(0), Some(999), Some(1), Some(0), None]);
-        assert!(sum.items.whole.get().is_none());
-        let all: Vec<Value> = long.iter().chain(long.iter()).cloned().chain([Value::Int(0)]).collect();
-        assert!(Value::List(sum).equals(&Value::list(all)));
+        assert!(joined.items.flat.get().is_none());
+        let expected: Vec<Value> = long.iter().chain(long.iter()).cloned().chain([Value::Int(0)]).collect();
+        assert!(Value::List(joined).equals(&Value::list(expected)));
     }
 
     #[test]
     fn concatenation_depth_is_bounded() {
-        let (long, one) = (numbers(1000), numbers(1));
-        let mut sum = long.clone();
+        let (long, single) = (numbers(1000), numbers(1));
+        let mut joined = long.clone();
         for i in 1..=1000 {
-            let held = sum.clone();
-            sum = sum.plus(&one);
-            assert!(sum.items.nested() <= NESTED);
-            assert_eq!((held.len(), sum.len()), (999 + i, 1000 + i));
+            let shared = joined.clone();
+            joined = joined.plus(&single);
+            assert!(joined.items.depth() <= MAX_CONCAT_DEPTH);
+            assert_eq!((shared.len(), joined.len()), (999 + i, 1000 + i));
         }
-        assert!(matches!(sum.get(1999), Some(Value::Int(0))) && sum.get(2000).is_none());
-        assert_eq!(sum.iter().count(), 2000);
+        assert!(matches!(joined.get(1999), Some(Value::Int(0))) && joined.get(2000).is_none());
+        assert_eq!(joined.iter().count(), 2000);
     }
 }

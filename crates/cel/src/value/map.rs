@@ -70,7 +70,7 @@ pub struct Map {
 }
 
 impl Map {
-    /// A map of these.
+    /// Creates a map from its entries.
     #[must_use]
     pub fn new(entries: BTreeMap<Key, Value>) -> Self {
         let weight = entries.iter().fold(1, |sum: u64, (key, value)| sum.saturating_add(weight(key, value)));
@@ -80,8 +80,8 @@ impl Map {
 
     /// An object: its fields are the keys.
     #[must_use]
-    pub fn object(entries: BTreeMap<Key, Value>, of: Arc<ObjectType>) -> Self {
-        Self { object: Some(of), ..Self::new(entries) }
+    pub fn object(entries: BTreeMap<Key, Value>, object_type: Arc<ObjectType>) -> Self {
+        Self { object: Some(object_type), ..Self::new(entries) }
     }
 
     /// The type, if it is an object.

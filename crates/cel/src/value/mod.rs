@@ -209,7 +209,7 @@ impl From<&str> for Value {
     }
 }
 
-/// As messages show a value.
+/// Formats a value as it appears in messages.
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -220,7 +220,7 @@ impl fmt::Display for Value {
             Self::Double(value) => f.write_str(&trireme_machinery::go::float(*value)),
             Self::String(text) => f.write_str(text),
             Self::Bytes(bytes) => f.write_str(&String::from_utf8_lossy(bytes)),
-            Self::Duration(nanoseconds) => f.write_str(&seconds(*nanoseconds)),
+            Self::Duration(nanoseconds) => f.write_str(&format_seconds(*nanoseconds)),
             Self::Timestamp(at) => write!(f, "{at}"),
             Self::List(list) => {
                 f.write_str("[")?;
@@ -238,7 +238,7 @@ impl fmt::Display for Value {
             }
             Self::Optional(None) => f.write_str("optional.none()"),
             Self::Optional(Some(value)) => write!(f, "optional({value})"),
-            Self::Type(of) => f.write_str(of.name()),
+            Self::Type(ty) => f.write_str(ty.name()),
             Self::Opaque(value) => f.write_str(value.type_name()),
             Self::Fields(_) => f.write_str("map"),
         }
@@ -246,7 +246,7 @@ impl fmt::Display for Value {
 }
 
 /// Formats a duration as seconds, with as many digits as needed.
-pub(crate) fn seconds(nanoseconds: i64) -> String {
+pub(crate) fn format_seconds(nanoseconds: i64) -> String {
     let sign = if nanoseconds < 0 { "-" } else { "" };
     let (whole, rest) = (nanoseconds.unsigned_abs() / 1_000_000_000, nanoseconds.unsigned_abs() % 1_000_000_000);
     if rest == 0 {

@@ -1,7 +1,7 @@
 //! A controller's unfinished work, which a dispatcher that panicked leaves to the next one.
 //!
-//! A resync could not rebuild it: the key of a deleted object is in no informer, and reconciliations keep running through a
-//! restart, so their keys must stay busy.
+//! A resync could not rebuild it: the key of a deleted object is in no informer, and reconciliations keep running
+//! through a restart, so their keys must stay busy.
 
 use std::collections::HashMap;
 
@@ -13,7 +13,7 @@ use super::executor::Progress;
 use super::terms::Terms;
 use crate::key::ObjectKey;
 use crate::queue::{Queue, Work};
-use crate::wake::Wakes;
+use crate::trigger::Triggers;
 
 pub(super) struct Backlog {
     pub(super) queue: Queue<ObjectKey>,
@@ -29,7 +29,7 @@ pub(super) struct InFlight {
     pub(super) task: JoinHandle<()>,
     pub(super) started: Instant,
     /// The causes of the reconciliation, until it has returned. Meanwhile it occupies a worker.
-    pub(super) reconciling: Option<Wakes>,
+    pub(super) reconciling: Option<Triggers>,
 }
 
 impl Default for Backlog {
@@ -42,20 +42,21 @@ impl Default for Backlog {
 impl Backlog {
     /// Makes up for the one report that the previous dispatcher may have been handling.
     ///
-    /// Every key in progress is queued again. It stays busy only if its task is still running, since a running task has yet
-    /// to report its release.
+    /// Every key in progress is queued again. It stays busy only if its task is still running, since a running task has
+    /// yet to report its release.
     pub(super) fn recover(&mut self, now: Instant) {
         let processing: Vec<ObjectKey> = self.queue.processing().cloned().collect();
         for key in &processing {
-            let wakes = self.in_flight.get(key).and_then(|flight| flight.reconciling.clone()).unwrap_or_default();
-            self.queue.add(Work { key: key.clone(), wakes }, now);
+            let triggers = self.in_flight.get(key).and_then(|entry| entry.reconciling.clone()).unwrap_or_default();
+            self.queue.add(Work { key: key.clone(), wakes: triggers }, now);
         }
-        // Finished tasks are removed first, so that none of their reports can arrive after the channel has been drained.
-        self.in_flight.retain(|_, flight| !flight.task.is_finished());
+        // Finished tasks are removed first, so that none of their reports can arrive after the channel has been
+        // drained.
+        self.in_flight.retain(|_, entry| !entry.task.is_finished());
         while let Ok(report) = self.progress.try_recv() {
             match report {
                 Progress::Reconciled(key, _) => {
-                    self.in_flight.entry(key).and_modify(|flight| flight.reconciling = None);
+                    self.in_flight.entry(key).and_modify(|entry| entry.reconciling = None);
                 }
                 Progress::Released(key) => {
                     self.in_flight.remove(&key);
@@ -69,7 +70,7 @@ impl Backlog {
 
     /// The number of occupied workers.
     pub(super) fn reconciling(&self) -> usize {
-        self.in_flight.values().filter(|flight| flight.reconciling.is_some()).count()
+        self.in_flight.values().filter(|entry| entry.reconciling.is_some()).count()
     }
 }
 
@@ -79,10 +80,12 @@ mod tests {
 
     fn start(backlog: &mut Backlog, name: &str, task: Option<JoinHandle<()>>) -> ObjectKey {
         let (key, now) = (ObjectKey::cluster(name), Instant::now());
-        backlog.queue.add(Work { key: key.clone(), wakes: Wakes::default() }, now);
+        backlog.queue.add(Work { key: key.clone(), wakes: Triggers::default() }, now);
         backlog.queue.pop().unwrap();
         if let Some(task) = task {
-            backlog.in_flight.insert(key.clone(), InFlight { task, started: now, reconciling: Some(Wakes::default()) });
+            backlog
+                .in_flight
+                .insert(key.clone(), InFlight { task, started: now, reconciling: Some(Triggers::default()) });
         }
         key
     }

@@ -1,7 +1,8 @@
 //! The supervised actor that owns a controller's queue, and starts a task for each key that is ready.
 //!
-//! Invariants: a key starts only during its shard's term; it stays busy until its task has ended, even if its term has ended
-//! or the actor has been restarted meanwhile. All messages are idempotent, so senders repeat one that a restart interrupted.
+//! Invariants: a key starts only during its shard's term; it stays busy until its task has ended, even if its term has
+//! ended or the actor has been restarted meanwhile. All messages are idempotent, so senders repeat one that a restart
+//! interrupted.
 
 use std::sync::Arc;
 use std::task::{self, Poll};
@@ -24,7 +25,7 @@ use super::terms::{Term, Terms};
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings};
 use crate::queue::Work;
-use crate::wake::Wakes;
+use crate::trigger::Triggers;
 
 /// How often the age of unfinished work is exported, as in Kubernetes.
 const SAMPLE_PERIOD: Duration = Duration::from_millis(500);
@@ -50,8 +51,8 @@ pub(super) struct Dispatcher {
 #[rtype(result = "()")]
 pub(super) struct Enqueue(pub(super) Arc<[Work<ObjectKey>]>);
 
-/// Queues the keys of acquired leases ahead of all others. They have waited through a handover, perhaps after waiting in
-/// another worker's queue, and would otherwise wait for this worker's whole backlog too.
+/// Queues the keys of acquired leases ahead of all others. They have waited through a handover, perhaps after waiting
+/// in another worker's queue, and would otherwise wait for this worker's whole backlog too.
 #[derive(Clone, Message)]
 #[rtype(result = "()")]
 pub(super) struct EnqueueAcquired(pub(super) Arc<[Work<ObjectKey>]>);
@@ -106,7 +107,7 @@ impl Handler<EnqueueAcquired> for Dispatcher {
     type Result = ();
 
     fn handle(&mut self, EnqueueAcquired(batch): EnqueueAcquired, _: &mut Context<Self>) {
-        let backlog = self.backlog.queue.ready();
+        let backlog = self.backlog.queue.ready_count();
         self.enqueue(&batch);
         self.backlog.queue.postpone(backlog);
         self.dispatch();
@@ -116,10 +117,10 @@ impl Handler<EnqueueAcquired> for Dispatcher {
 impl Handler<SetHoldings> for Dispatcher {
     type Result = Vec<Grant>;
 
-    fn handle(&mut self, SetHoldings(held): SetHoldings, _: &mut Context<Self>) -> Vec<Grant> {
+    fn handle(&mut self, SetHoldings(holdings): SetHoldings, _: &mut Context<Self>) -> Vec<Grant> {
         let Backlog { queue, terms, .. } = &mut self.backlog;
-        if terms.hold(held) {
-            queue.drop_keys(|key| terms.of(key).is_none());
+        if terms.set_holdings(holdings) {
+            queue.drop_keys(|key| terms.get(key).is_none());
             if terms.len() == 0 {
                 tracing::info!(controller = self.executor.name, "paused: no shard is held");
             }
@@ -135,13 +136,13 @@ impl Handler<BeginTerms> for Dispatcher {
     fn handle(&mut self, BeginTerms(grants): BeginTerms, _: &mut Context<Self>) -> Vec<Term> {
         let (controller, terms) = (self.executor.name, &mut self.backlog.terms);
         let was_paused = terms.len() == 0;
-        let begun = grants.into_iter().map(|grant| terms.begin(grant)).collect();
+        let started = grants.into_iter().map(|grant| terms.begin(grant)).collect();
         if was_paused {
             tracing::info!(controller, shards = terms.len(), workers = self.workers, "started reconciling");
         } else {
             tracing::debug!(controller, shards = terms.len(), "reconciling more shards");
         }
-        begun
+        started
     }
 }
 
@@ -150,7 +151,7 @@ impl Handler<Input> for Dispatcher {
 
     fn handle(&mut self, input: Input, _: &mut Context<Self>) {
         match input {
-            Input::Progress(Progress::Reconciled(key, outcome)) => self.reconciled(&key, outcome),
+            Input::Progress(Progress::Reconciled(key, outcome)) => self.on_reconciled(&key, outcome),
             Input::Progress(Progress::Released(key)) => self.release(&key),
             Input::KeysDue => self.metrics.adds.increment(self.backlog.queue.add_due(Instant::now())),
             Input::SampleDue => self.sample(),
@@ -195,7 +196,7 @@ impl Dispatcher {
 
     fn enqueue(&mut self, batch: &[Work<ObjectKey>]) {
         let (Backlog { queue, terms, .. }, now) = (&mut self.backlog, Instant::now());
-        for work in batch.iter().filter(|work| terms.of(&work.key).is_some()) {
+        for work in batch.iter().filter(|work| terms.get(&work.key).is_some()) {
             if queue.add(work.clone(), now) {
                 self.metrics.adds.increment(1);
             }
@@ -207,7 +208,7 @@ impl Dispatcher {
         while self.busy_workers < self.workers
             && let Some((work, added)) = self.backlog.queue.pop()
         {
-            if let Some(term) = self.backlog.terms.of(&work.key).cloned() {
+            if let Some(term) = self.backlog.terms.get(&work.key).cloned() {
                 self.metrics.queue_duration.record(added.elapsed());
                 self.start_task(work, term);
             } else {
@@ -224,32 +225,33 @@ impl Dispatcher {
     }
 
     fn start_task(&mut self, work: Work<ObjectKey>, term: Term) {
-        let Work { key, wakes } = work.clone();
-        let job = Job { work, reacted: self.reactions.of(&key), term, progress: self.backlog.reporter.clone() };
+        let Work { key, wakes: triggers } = work.clone();
+        let job =
+            Job { work, handled_intents: self.reactions.get(&key), term, progress: self.backlog.reporter.clone() };
         let run = self.stopped.clone().run_until_cancelled_owned(self.executor.clone().run(job));
         let task = self.runtime.spawn(run.map(drop));
-        self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(wakes) });
+        self.backlog.in_flight.insert(key, InFlight { task, started: Instant::now(), reconciling: Some(triggers) });
         self.busy_workers += 1;
     }
 
     /// Frees the key's worker, and requeues the key if the outcome calls for that.
-    fn reconciled(&mut self, key: &ObjectKey, outcome: Outcome) {
+    fn on_reconciled(&mut self, key: &ObjectKey, outcome: Outcome) {
         let Backlog { queue, in_flight, .. } = &mut self.backlog;
-        let Some(wakes) = in_flight.get_mut(key).and_then(|flight| flight.reconciling.take()) else { return };
+        let Some(triggers) = in_flight.get_mut(key).and_then(|entry| entry.reconciling.take()) else { return };
         self.busy_workers -= 1;
         let now = Instant::now();
         match outcome {
             Outcome::Succeeded(action) => {
                 queue.forget(key);
-                self.reactions.note(key, &wakes, now);
+                self.reactions.record(key, &triggers, now);
                 if let Action::RequeueAfter(delay) = action {
-                    let wakes = if self.executor.quiet { Wakes::default() } else { wakes.aftermath() };
-                    queue.add_at(Work { key: key.clone(), wakes }, now + delay);
+                    let triggers = if self.executor.quiet { Triggers::default() } else { triggers.for_requeue() };
+                    queue.add_at(Work { key: key.clone(), wakes: triggers }, now + delay);
                     self.metrics.retries.increment(1);
                 }
             }
             Outcome::Failed => {
-                queue.retry(Work { key: key.clone(), wakes }, now);
+                queue.retry(Work { key: key.clone(), wakes: triggers }, now);
                 self.metrics.retries.increment(1);
             }
             Outcome::Abandoned => {}
@@ -258,15 +260,15 @@ impl Dispatcher {
 
     fn release(&mut self, key: &ObjectKey) {
         // This has an effect only if the task ended without an outcome.
-        self.reconciled(key, Outcome::Failed);
-        if let Some(flight) = self.backlog.in_flight.remove(key) {
-            self.metrics.work_duration.record(flight.started.elapsed());
+        self.on_reconciled(key, Outcome::Failed);
+        if let Some(entry) = self.backlog.in_flight.remove(key) {
+            self.metrics.work_duration.record(entry.started.elapsed());
         }
         self.backlog.queue.done(key);
     }
 
     fn sample(&self) {
-        let ages: Vec<Duration> = self.backlog.in_flight.values().map(|flight| flight.started.elapsed()).collect();
+        let ages: Vec<Duration> = self.backlog.in_flight.values().map(|entry| entry.started.elapsed()).collect();
         self.metrics.set_unfinished(&ages);
     }
 }

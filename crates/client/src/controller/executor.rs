@@ -16,9 +16,9 @@ use super::terms::{Granularity, Term};
 use crate::clock::Clock;
 use crate::context::{self, Write};
 use crate::key::ObjectKey;
-use crate::leases::{Hold, ShardLease};
+use crate::leases::{LeaseGuard, ShardLease};
 use crate::queue::Work;
-use crate::wake::{self, Reacted};
+use crate::trigger::{self, HandledIntents};
 
 /// The immutable part of a controller, which its tasks share.
 pub(super) struct Executor {
@@ -34,7 +34,7 @@ pub(super) struct Executor {
 /// A key that the dispatcher has taken from the queue. It is released when this is dropped, however its task ends.
 pub(super) struct Job {
     pub(super) work: Work<ObjectKey>,
-    pub(super) reacted: Reacted,
+    pub(super) handled_intents: HandledIntents,
     pub(super) term: Term,
     pub(super) progress: mpsc::UnboundedSender<Progress>,
 }
@@ -72,30 +72,30 @@ impl Executor {
     /// Aborts the reconciliation if its shard lease is lost.
     async fn reconcile_under_lease(&self, job: &Job) -> (Outcome, Vec<Write>) {
         let Some(lease) = &self.lease else { return self.reconcile(None, job).await };
-        let hold = match self.sources.granularity {
+        let guard = match self.sources.granularity {
             Granularity::Key => lease.enter_key(&job.work.key),
-            Granularity::Namespace => lease.enter(job.work.key.place()),
+            Granularity::Namespace => lease.enter(job.work.key.partition_key()),
         };
         // If the shard was reacquired, the informers may not have seen the intermediate holder's writes.
-        let hold = hold.filter(|hold| hold.epoch() == job.term.grant.epoch);
-        let Some(hold) = hold.map(Arc::new) else { return (Outcome::Abandoned, Vec::new()) };
+        let guard = guard.filter(|guard| guard.epoch() == job.term.grant.epoch);
+        let Some(guard) = guard.map(Arc::new) else { return (Outcome::Abandoned, Vec::new()) };
         tokio::select! {
             biased;
-            () = hold.lost() => (Outcome::Abandoned, Vec::new()),
-            reconciled = self.reconcile(Some(hold.clone()), job) => reconciled,
+            () = guard.lost() => (Outcome::Abandoned, Vec::new()),
+            result = self.reconcile(Some(guard.clone()), job) => result,
         }
     }
 
     /// Also returns the writes that must be seen before the key's next reconciliation.
-    async fn reconcile(&self, hold: Option<Arc<Hold>>, job: &Job) -> (Outcome, Vec<Write>) {
+    async fn reconcile(&self, guard: Option<Arc<LeaseGuard>>, job: &Job) -> (Outcome, Vec<Write>) {
         let work = &job.work;
         let quiet = self.quiet && work.wakes.causes().is_empty();
-        let span = if quiet { tracing::Span::none() } else { self.span(work, &job.reacted) };
+        let span = if quiet { tracing::Span::none() } else { self.span(work, &job.handled_intents) };
         let started = Instant::now();
         let call = AssertUnwindSafe(self.reconciler.reconcile(&work.key)).catch_unwind().instrument(span.clone());
-        let fence = hold.as_ref().map(|hold| hold.fence(self.name, &work.key.to_string()));
-        let (result, writes) = context::scoped(fence, hold, quiet, call).await;
-        let result = result.unwrap_or_else(|panic| Err(ReconcileError::Other(panicked(&*panic))));
+        let fence = guard.as_ref().map(|guard| guard.fence(self.name, &work.key.to_string()));
+        let (result, writes) = context::scoped(fence, guard, quiet, call).await;
+        let result = result.unwrap_or_else(|panic| Err(ReconcileError::Other(panic_message(&*panic))));
         metrics::histogram!("trireme_reconcile_duration_seconds", "controller" => self.name)
             .record(started.elapsed().as_secs_f64());
         let label = if result.is_ok() { "success" } else { "error" };
@@ -104,16 +104,16 @@ impl Executor {
             Ok(action) => (Outcome::Succeeded(action), writes),
             Err(error) => {
                 span.fail(error.to_string());
-                self.failed(work, &error).await;
+                self.on_error(work, &error).await;
                 (Outcome::Failed, writes)
             }
         }
     }
 
-    fn span(&self, work: &Work<ObjectKey>, reacted: &Reacted) -> tracing::Span {
+    fn span(&self, work: &Work<ObjectKey>, handled_intents: &HandledIntents) -> tracing::Span {
         let now = self.clock.now().as_nanosecond();
         let now = i64::try_from(now).unwrap_or(i64::MAX);
-        let (parent, links) = wake::parent(&work.wakes, reacted, now, self.trace_window);
+        let (parent, links) = trigger::parent(&work.wakes, handled_intents, now, self.trace_window);
         trireme_telemetry::span(format!("reconcile {} {}", self.name, work.key))
             .kind(Kind::Consumer)
             .parent(parent)
@@ -123,25 +123,25 @@ impl Executor {
             .start()
     }
 
-    async fn failed(&self, work: &Work<ObjectKey>, error: &ReconcileError) {
+    async fn on_error(&self, work: &Work<ObjectKey>, error: &ReconcileError) {
         let (controller, key) = (self.name, &work.key);
-        let ReconcileError::Call(call) = error else {
+        let ReconcileError::Call(api_error) = error else {
             tracing::warn!(controller, %key, %error, "reconcile failed");
             return;
         };
-        if call.is_claim_lost() {
+        if api_error.is_lease_lost() {
             tracing::info!(controller, %key, %error, "lost shard lease during a write");
             if let Some(lease) = &self.lease {
                 lease.report_fenced_write();
             }
-        } else if call.is_conflict()
-            || call.is_not_found()
-            || call.is_already_exists()
-            || call.is_namespace_terminating()
+        } else if api_error.is_conflict()
+            || api_error.is_not_found()
+            || api_error.is_already_exists()
+            || api_error.is_namespace_terminating()
         {
             // A concurrent write won, or the namespace is terminating: retry.
             tracing::debug!(controller, %key, %error, "the object changed concurrently; retrying");
-        } else if call.is_unanswered() {
+        } else if api_error.is_unanswered() {
             tracing::info!(controller, %key, %error, "the outcome of a request is unknown");
             self.sources.refreshed().await;
         } else {
@@ -150,8 +150,8 @@ impl Executor {
     }
 }
 
-fn panicked(panic: &(dyn std::any::Any + Send)) -> String {
-    let what =
+fn panic_message(panic: &(dyn std::any::Any + Send)) -> String {
+    let message =
         panic.downcast_ref::<&str>().map(|s| (*s).to_owned()).or_else(|| panic.downcast_ref::<String>().cloned());
-    format!("panicked: {}", what.unwrap_or_default())
+    format!("panicked: {}", message.unwrap_or_default())
 }

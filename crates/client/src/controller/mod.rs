@@ -1,22 +1,22 @@
 //! The controller runtime. A reconciler handles one key. The runtime provides the triggers, mutual exclusion per key,
 //! backoff, spans and fences, and does not run a key again before the informers have seen its writes.
 //!
-//! With a shard lease, work on a shard starts once it is held and every informer has caught up. When it is lost, its keys
-//! are dropped and the other shards continue. All shards share one queue and one concurrency limit. A controller without
-//! shards waits; it never exits by itself.
+//! With a shard lease, work on a shard starts once it is held and every informer has caught up. When it is lost, its
+//! keys are dropped and the other shards continue. All shards share one queue and one concurrency limit. A controller
+//! without shards waits; it never exits by itself.
 //!
-//! A key passes through three stages: [`triggers`] turn informer events into keys, the [`dispatcher`] actor queues them, and
-//! the [`executor`] reconciles each in a task of its own.
+//! A key passes through three stages: the [`enqueuer`] turns informer events into keys, the [`dispatcher`] actor queues
+//! them, and the [`executor`] reconciles each in a task of its own.
 
 mod backlog;
 mod dispatcher;
+mod enqueuer;
 mod executor;
 mod queue_metrics;
 mod reactions;
 mod reconciler;
 mod source;
 mod terms;
-mod triggers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +25,15 @@ use tokio_util::sync::CancellationToken;
 use trireme_service::actor::Address;
 
 use self::dispatcher::Dispatcher;
+use self::enqueuer::Enqueuer;
 use self::executor::Executor;
 use self::source::{FromInformer, Source, Sources, TriggerOn};
 use self::terms::Granularity;
-use self::triggers::Triggers;
 use crate::clock::Clock;
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
 use crate::leases::ShardLease;
-use crate::object::Kept;
+use crate::object::Cacheable;
 use crate::queue::WorkQueue;
 use crate::runtime::StopOnDrop;
 use crate::scope::Scope;
@@ -52,7 +52,7 @@ pub struct Controller {
     resync: Option<Duration>,
     quiet: bool,
     sync_timeout: Option<Duration>,
-    always: Vec<ObjectKey>,
+    initial_keys: Vec<ObjectKey>,
 }
 
 impl Controller {
@@ -70,13 +70,13 @@ impl Controller {
             resync: None,
             quiet: false,
             sync_timeout: None,
-            always: Vec::new(),
+            initial_keys: Vec::new(),
         }
     }
 
     /// Queues `keys` of an object when it changes. For an update, both the old and the new state count.
     #[must_use]
-    pub fn watch<K: Kept>(
+    pub fn watch<K: Cacheable>(
         self,
         informer: &Informer<K>,
         keys: impl Fn(&K) -> Vec<ObjectKey> + Send + Sync + 'static,
@@ -84,20 +84,20 @@ impl Controller {
         self.watch_changes(informer, move |change| match change {
             Change::Added(object) | Change::Deleted(object) => keys(object),
             Change::Updated { old, new } => {
-                let mut all = keys(new);
+                let mut union = keys(new);
                 for key in keys(old) {
-                    if !all.contains(&key) {
-                        all.push(key);
+                    if !union.contains(&key) {
+                        union.push(key);
                     }
                 }
-                all
+                union
             }
         })
     }
 
     /// Queues `keys` of each change. Existing objects appear as `Added` when work begins.
     #[must_use]
-    pub fn watch_changes<K: Kept>(
+    pub fn watch_changes<K: Cacheable>(
         mut self,
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
@@ -109,7 +109,7 @@ impl Controller {
     /// Like [`Self::watch_changes`], for secondary objects such as a Pod's Node. Existing ones queue nothing when work
     /// begins.
     #[must_use]
-    pub fn depends_on<K: Kept>(
+    pub fn depends_on<K: Cacheable>(
         mut self,
         informer: &Informer<K>,
         keys: impl Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync + 'static,
@@ -120,7 +120,7 @@ impl Controller {
 
     /// Declares an informer that is only read. It must sync before work begins, and see the controller's writes.
     #[must_use]
-    pub fn reads<K: Kept>(mut self, informer: &Informer<K>) -> Self {
+    pub fn reads<K: Cacheable>(mut self, informer: &Informer<K>) -> Self {
         self.sources.push(Box::new(FromInformer::new(informer, TriggerOn::None)));
         self
     }
@@ -194,7 +194,7 @@ impl Controller {
     /// Queues this key whenever work begins, for a periodic controller.
     #[must_use]
     pub fn always(mut self, key: ObjectKey) -> Self {
-        self.always.push(key);
+        self.initial_keys.push(key);
         self
     }
 
@@ -215,18 +215,29 @@ impl Controller {
         workers: usize,
         reconciler: Arc<dyn Reconciler>,
     ) -> (ControllerHandle, impl Future<Output = ()> + Send + use<>) {
-        let Self { name, sources, queue, lease, granularity, clock, trace_window, resync, quiet, sync_timeout, always } =
-            self;
-        let scope = Scope::of(lease.as_ref());
+        let Self {
+            name,
+            sources,
+            queue,
+            lease,
+            granularity,
+            clock,
+            trace_window,
+            resync,
+            quiet,
+            sync_timeout,
+            initial_keys,
+        } = self;
+        let scope = Scope::new(lease.as_ref());
         let sources = Arc::new(Sources { controller: name, all: sources, scope, granularity, sync_timeout });
         let stopped = CancellationToken::new();
         let executor = Executor { name, lease, sources: sources.clone(), reconciler, clock, trace_window, quiet };
         let dispatcher = Dispatcher::spawn(executor, workers.max(1), stopped.clone());
-        let triggers = Triggers { sources, dispatcher: dispatcher.clone(), external: queue, always, resync };
+        let enqueuer = Enqueuer { sources, dispatcher: dispatcher.clone(), external: queue, initial_keys, resync };
         let guards = (stopped.drop_guard(), StopOnDrop(dispatcher.clone()));
         let running = async move {
             let _guards = guards;
-            triggers.run().await;
+            enqueuer.run().await;
         };
         (ControllerHandle { dispatcher }, running)
     }

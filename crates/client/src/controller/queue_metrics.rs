@@ -29,7 +29,7 @@ impl QueueMetrics {
         }
     }
 
-    /// Exports how long the keys in progress have been so.
+    /// Exports the total and the longest age of the reconciliations in flight.
     pub(super) fn set_unfinished(&self, ages: &[Duration]) {
         self.unfinished_work.set(ages.iter().sum::<Duration>());
         self.longest_running.set(ages.iter().max().copied().unwrap_or_default());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::key::ObjectKey;
-use crate::wake::{Reacted, Wakes};
+use crate::trigger::{HandledIntents, Triggers};
 
 /// Up to this many keys are remembered regardless of age.
 const MIN_CLEANUP_SIZE: usize = 4096;
@@ -14,7 +14,7 @@ const MIN_CLEANUP_SIZE: usize = 4096;
 /// The recent reactions of each key.
 #[derive(Debug)]
 pub(super) struct Reactions {
-    keys: HashMap<ObjectKey, (Reacted, Instant)>,
+    keys: HashMap<ObjectKey, (HandledIntents, Instant)>,
     /// At this size, entries older than the window are dropped.
     cleanup_size: usize,
     /// An older reaction can no longer be a parent.
@@ -28,13 +28,13 @@ impl Reactions {
         Self { keys: HashMap::new(), cleanup_size: MIN_CLEANUP_SIZE, window }
     }
 
-    pub(super) fn of(&self, key: &ObjectKey) -> Reacted {
-        self.keys.get(key).map(|(reacted, _)| reacted.clone()).unwrap_or_default()
+    pub(super) fn get(&self, key: &ObjectKey) -> HandledIntents {
+        self.keys.get(key).map(|(handled, _)| handled.clone()).unwrap_or_default()
     }
 
     /// Records the causes that the key has reacted to.
-    pub(super) fn note(&mut self, key: &ObjectKey, wakes: &Wakes, now: Instant) {
-        if wakes.causes().is_empty() {
+    pub(super) fn record(&mut self, key: &ObjectKey, triggers: &Triggers, now: Instant) {
+        if triggers.causes().is_empty() {
             return;
         }
         if self.keys.len() >= self.cleanup_size {
@@ -42,8 +42,8 @@ impl Reactions {
             // Doubling the threshold amortizes the cleanup.
             self.cleanup_size = MIN_CLEANUP_SIZE.max(2 * self.keys.len());
         }
-        let entry = self.keys.entry(key.clone()).or_insert_with(|| (Reacted::default(), now));
-        entry.0.note(wakes);
+        let entry = self.keys.entry(key.clone()).or_insert_with(|| (HandledIntents::default(), now));
+        entry.0.record(triggers);
         entry.1 = now;
     }
 }
@@ -58,16 +58,16 @@ mod tests {
     fn cleanup_is_amortized_and_drops_old_keys() {
         let window = Duration::from_secs(600);
         let (mut reactions, start) = (Reactions::new(window), Instant::now());
-        let wakes = Wakes::from(Cause::intent(TraceParent::new([1; 16], [1; 8], true).unwrap(), 1));
+        let triggers = Triggers::from(Cause::intent(TraceParent::new([1; 16], [1; 8], true).unwrap(), 1));
         let mut sweeps = 0;
         for n in 0..5 * MIN_CLEANUP_SIZE {
             let cleanup_size = reactions.cleanup_size;
-            reactions.note(&ObjectKey::new("a", n.to_string()), &wakes, start);
+            reactions.record(&ObjectKey::new("a", n.to_string()), &triggers, start);
             sweeps += usize::from(reactions.cleanup_size != cleanup_size);
         }
         assert_eq!((reactions.keys.len(), sweeps), (5 * MIN_CLEANUP_SIZE, 3));
         for n in 0..4 * MIN_CLEANUP_SIZE {
-            reactions.note(&ObjectKey::new("b", n.to_string()), &wakes, start + window);
+            reactions.record(&ObjectKey::new("b", n.to_string()), &triggers, start + window);
         }
         assert!(reactions.keys.len() <= 4 * MIN_CLEANUP_SIZE, "{}", reactions.keys.len());
     }

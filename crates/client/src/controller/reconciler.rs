@@ -27,8 +27,8 @@ pub enum ReconcileError {
 
 impl ReconcileError {
     /// An error from a message.
-    pub fn other(why: impl std::fmt::Display) -> Self {
-        ReconcileError::Other(why.to_string())
+    pub fn other(message: impl std::fmt::Display) -> Self {
+        ReconcileError::Other(message.to_string())
     }
 }
 

@@ -14,15 +14,15 @@ use crate::context::{Effect, Write};
 use crate::informer::{Change, Informer};
 use crate::key::ObjectKey;
 use crate::leases::Grant;
-use crate::object::Kept;
+use crate::object::Cacheable;
 use crate::queue::Work;
 use crate::scope::Scope;
-use crate::wake::Wakes;
+use crate::trigger::Triggers;
 
 /// The maximum number of events whose keys go into one message to the dispatcher.
 const EVENTS_PER_BATCH: usize = 256;
 
-type Keys<K> = Arc<dyn Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync>;
+type KeyFn<K> = Arc<dyn Fn(&Change<K>) -> Vec<ObjectKey> + Send + Sync>;
 type Wait<'a> = BoxFuture<'a, ()>;
 
 /// All sources of a controller.
@@ -35,7 +35,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Waits until all have reached the lease's epoch, or the sync timeout has passed.
+    /// Waits until every source has reached the lease's epoch, or the sync timeout has passed.
     pub(super) async fn synced(&self, grant: Grant) -> Grant {
         let synced = join_all(self.all.iter().map(|source| source.caught_up(&self.scope, grant)));
         if !self.within_sync_timeout(synced).await {
@@ -45,12 +45,12 @@ impl Sources {
         grant
     }
 
-    /// Waits for everything written before the call, or until the sync timeout has passed.
+    /// Waits until every source has seen all earlier writes, or the sync timeout has passed.
     pub(super) async fn refreshed(&self) {
         self.within_sync_timeout(join_all(self.all.iter().map(|source| source.refreshed()))).await;
     }
 
-    /// Waits until all that can see these writes have seen them.
+    /// Waits until every source that watches the written objects has seen these writes.
     pub(super) async fn observed(&self, writes: &[Write]) {
         for write in writes {
             join_all(self.all.iter().map(|source| source.observed(write))).await;
@@ -77,12 +77,12 @@ pub(super) struct Batch {
 }
 
 impl Batch {
-    pub(super) fn add(&mut self, key: ObjectKey, wakes: Wakes) {
+    pub(super) fn add(&mut self, key: ObjectKey, triggers: Triggers) {
         match self.positions.get(&key) {
-            Some(position) => self.work[*position].wakes.merge(wakes),
+            Some(position) => self.work[*position].wakes.merge(triggers),
             None => {
                 self.positions.insert(key.clone(), self.work.len());
-                self.work.push(Work { key, wakes });
+                self.work.push(Work { key, wakes: triggers });
             }
         }
     }
@@ -91,9 +91,9 @@ impl Batch {
 /// A type-erased informer.
 pub(super) trait Source: Send + Sync {
     /// The keys of all changes from now on. `missed` is notified if some had to be dropped.
-    fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch>;
+    fn subscribe(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch>;
     /// Adds the keys of all objects that pass the filter, with each object's cause.
-    fn each(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch);
+    fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch);
     /// Waits until it has seen everything written before a lease was acquired.
     fn caught_up<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a>;
     /// Waits for everything written before the call.
@@ -107,9 +107,9 @@ pub(super) enum TriggerOn<K> {
     /// None: it is only read.
     None,
     /// Changes, and the existing objects when work begins.
-    All(Keys<K>),
+    All(KeyFn<K>),
     /// Only changes.
-    Changes(Keys<K>),
+    Changes(KeyFn<K>),
 }
 
 pub(super) struct FromInformer<K> {
@@ -117,14 +117,14 @@ pub(super) struct FromInformer<K> {
     trigger_on: TriggerOn<K>,
 }
 
-impl<K: Kept> FromInformer<K> {
+impl<K: Cacheable> FromInformer<K> {
     pub(super) fn new(informer: &Informer<K>, trigger_on: TriggerOn<K>) -> Self {
         Self { informer: informer.clone(), trigger_on }
     }
 }
 
-impl<K: Kept> Source for FromInformer<K> {
-    fn listen(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
+impl<K: Cacheable> Source for FromInformer<K> {
+    fn subscribe(&self, missed: &Arc<Notify>) -> BoxStream<'static, Batch> {
         let (TriggerOn::All(keys) | TriggerOn::Changes(keys)) = &self.trigger_on else {
             return stream::empty().boxed();
         };
@@ -141,12 +141,12 @@ impl<K: Kept> Source for FromInformer<K> {
         batches.boxed()
     }
 
-    fn each(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
+    fn collect_keys(&self, scope: &Scope, filter: Option<&KeyFilter>, batch: &mut Batch) {
         let TriggerOn::All(keys) = &self.trigger_on else { return };
         // An object in a shard queues keys of that shard.
         let is_sharded = self.informer.is_within(scope);
-        self.informer.store().each(|at, entry| {
-            if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(at)) {
+        self.informer.store().for_each(|object_key, entry| {
+            if is_sharded && filter.is_some_and(|filter| !filter.covers_shard_of(object_key)) {
                 return;
             }
             let keys = keys(&Change::Added(entry.object.clone()));
@@ -159,7 +159,7 @@ impl<K: Kept> Source for FromInformer<K> {
     fn caught_up<'a>(&'a self, scope: &'a Scope, grant: Grant) -> Wait<'a> {
         Box::pin(async move {
             if self.informer.is_within(scope) {
-                self.informer.covers(grant.id.shard, grant.cache_epoch).await;
+                self.informer.wait_for_shard(grant.id.shard, grant.cache_epoch).await;
                 // The shard was listed after its cache epoch, so only a lease acquired since then needs more.
                 if grant.epoch <= grant.cache_epoch {
                     return;
@@ -179,10 +179,10 @@ impl<K: Kept> Source for FromInformer<K> {
 
     fn observed<'a>(&'a self, write: &'a Write) -> Wait<'a> {
         let watched = self.informer.resource();
-        let is_seen = watched.group == write.resource.group
+        let is_watched = watched.group == write.resource.group
             && watched.plural == write.resource.plural
-            && self.informer.looks_at(write.key.place());
-        if !is_seen {
+            && self.informer.watches_partition(write.key.partition_key());
+        if !is_watched {
             return Box::pin(std::future::ready(()));
         }
         match &write.effect {

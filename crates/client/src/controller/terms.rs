@@ -8,7 +8,7 @@ use tokio_util::sync::CancellationToken;
 use crate::key::ObjectKey;
 use crate::leases::{Grant, Holdings, LeaseId};
 
-/// What a controller's work is divided by in a split shard.
+/// How a controller's keys are assigned to leases in a split shard.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Granularity {
     /// Each key belongs to its part.
@@ -21,8 +21,8 @@ pub(super) enum Granularity {
 pub(super) struct Terms {
     granularity: Granularity,
     /// The holdings that the terms belong to.
-    held: Arc<Holdings>,
-    open: BTreeMap<LeaseId, Term>,
+    holdings: Arc<Holdings>,
+    active: BTreeMap<LeaseId, Term>,
 }
 
 /// A lease under which work is running.
@@ -33,20 +33,20 @@ pub(super) struct Term {
     pub(super) ended: CancellationToken,
 }
 
-/// The keys that some leases cover.
+/// Matches the keys that belong to a set of leases.
 pub(super) struct KeyFilter {
     granularity: Granularity,
-    held: Arc<Holdings>,
+    holdings: Arc<Holdings>,
     leases: Vec<LeaseId>,
 }
 
 // === impl Granularity ===
 
 impl Granularity {
-    fn lease_of(self, held: &Holdings, key: &ObjectKey) -> LeaseId {
+    fn lease_of(self, holdings: &Holdings, key: &ObjectKey) -> LeaseId {
         match self {
-            Self::Key => held.lease_of(key),
-            Self::Namespace => LeaseId::of_shard(held.shard_of(key.place())),
+            Self::Key => holdings.lease_of(key),
+            Self::Namespace => LeaseId::of_shard(holdings.shard_of(key.partition_key())),
         }
     }
 }
@@ -61,53 +61,54 @@ impl Default for Terms {
 
 impl Terms {
     pub(super) fn new(granularity: Granularity) -> Self {
-        Self { granularity, held: Arc::new(Holdings::new(1, [])), open: BTreeMap::new() }
+        Self { granularity, holdings: Arc::new(Holdings::new(1, [])), active: BTreeMap::new() }
     }
 
     /// Applies new holdings, and ends the terms of lost leases. Returns whether there were any.
-    pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
-        let renumbered = self.held.shards() != held.shards();
-        let lost = self.open.extract_if(.., |id, term| renumbered || held.epoch_of(*id) != Some(term.grant.epoch));
+    pub(super) fn set_holdings(&mut self, holdings: Arc<Holdings>) -> bool {
+        let renumbered = self.holdings.shards() != holdings.shards();
+        let lost =
+            self.active.extract_if(.., |id, term| renumbered || holdings.epoch_of(*id) != Some(term.grant.epoch));
         let lost: Vec<Term> = lost.map(|(_, term)| term).collect();
         lost.iter().for_each(|term| term.ended.cancel());
-        self.held = held;
+        self.holdings = holdings;
         !lost.is_empty()
     }
 
     /// The held leases that have no term yet.
     pub(super) fn missing(&self) -> Vec<Grant> {
-        self.held.grants().filter(|grant| !self.open.contains_key(&grant.id)).collect()
+        self.holdings.grants().filter(|grant| !self.active.contains_key(&grant.id)).collect()
     }
 
     /// Starts a term unless the lease has one, and returns it.
     pub(super) fn begin(&mut self, grant: Grant) -> Term {
-        self.open.entry(grant.id).or_insert_with(|| Term { grant, ended: CancellationToken::new() }).clone()
+        self.active.entry(grant.id).or_insert_with(|| Term { grant, ended: CancellationToken::new() }).clone()
     }
 
     /// The term of a key's lease, if there is one.
-    pub(super) fn of(&self, key: &ObjectKey) -> Option<&Term> {
-        self.open.get(&self.granularity.lease_of(&self.held, key))
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<&Term> {
+        self.active.get(&self.granularity.lease_of(&self.holdings, key))
     }
 
     pub(super) fn len(&self) -> usize {
-        self.open.len()
+        self.active.len()
     }
 }
 
 // === impl KeyFilter ===
 
 impl KeyFilter {
-    pub(super) fn new(granularity: Granularity, held: Arc<Holdings>, terms: &[Term]) -> Self {
-        Self { granularity, held, leases: terms.iter().map(|term| term.grant.id).collect() }
+    pub(super) fn new(granularity: Granularity, holdings: Arc<Holdings>, terms: &[Term]) -> Self {
+        Self { granularity, holdings, leases: terms.iter().map(|term| term.grant.id).collect() }
     }
 
     pub(super) fn covers(&self, key: &ObjectKey) -> bool {
-        self.leases.contains(&self.granularity.lease_of(&self.held, key))
+        self.leases.contains(&self.granularity.lease_of(&self.holdings, key))
     }
 
     /// Whether it covers any key of this object's shard. An object can queue the keys of other parts.
     pub(super) fn covers_shard_of(&self, object: &ObjectKey) -> bool {
-        let shard = self.held.shard_of(object.place());
+        let shard = self.holdings.shard_of(object.partition_key());
         self.leases.iter().any(|id| id.shard == shard)
     }
 }

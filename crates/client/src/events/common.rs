@@ -10,14 +10,14 @@ use trireme_telemetry::{Parent, TraceParent};
 
 use crate::client::Client;
 use crate::error::Error;
-use crate::object::Known;
+use crate::object::TypedResource;
 
 /// The annotation with an event's trace ID, if that is enabled.
 const TRACE_ID: &str = "trireme.dev/trace-id";
 /// The queue's capacity. Further events are dropped.
 pub(super) const QUEUE_CAPACITY: usize = 1000;
-/// How long an event that the server rejects may block the queue. The fault is probably its own, and the next may
-/// succeed.
+/// How long an event that fails with a server error may block the queue. The cause is probably that event, and the next
+/// one may succeed.
 const SERVER_ERROR_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to retry while the server is unreachable: upstream's twelve attempts, ten seconds apart.
 const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(120);
@@ -44,7 +44,7 @@ impl EventType {
 
 /// The reference of an object.
 #[must_use]
-pub fn reference<K: Known>(object: &K) -> ObjectReference {
+pub fn reference<K: TypedResource>(object: &K) -> ObjectReference {
     let (resource, meta) = (K::resource(), object.meta());
     ObjectReference {
         api_version: Some(resource.api_version()),
@@ -64,37 +64,37 @@ pub(super) fn namespace_of(object: &ObjectReference) -> String {
 
 /// The annotations that link an event to its span.
 pub(super) fn annotations(client: &Client, span: Option<TraceParent>) -> BTreeMap<String, String> {
-    let named = span.filter(|_| client.config().event_trace_ids);
-    named.map(|span| (TRACE_ID.to_owned(), span.trace_id().to_string())).into_iter().collect()
+    let span = span.filter(|_| client.config().event_trace_ids);
+    span.map(|span| (TRACE_ID.to_owned(), span.trace_id().to_string())).into_iter().collect()
 }
 
 /// A span in the trace of the recording operation, if it has one.
-pub(super) fn span_of(parent: Option<TraceParent>) -> tracing::Span {
+pub(super) fn event_span(parent: Option<TraceParent>) -> tracing::Span {
     match parent {
         Some(parent) => trireme_telemetry::start("record event", Parent::Remote(parent), &[]),
         None => tracing::Span::none(),
     }
 }
 
-pub(super) fn dropped() {
+pub(super) fn count_dropped() {
     metrics::counter!("trireme_events_dropped_total").increment(1);
 }
 
 /// The attempts to write one event.
 pub(super) struct Retries {
     started: Instant,
-    wait: Backoff,
-    pub(super) tried: u32,
+    backoff: Backoff,
+    pub(super) attempts: u32,
 }
 
 impl Retries {
-    pub(super) fn begin() -> Self {
-        let wait = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
-        Self { started: Instant::now(), wait, tried: 0 }
+    pub(super) fn new() -> Self {
+        let backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+        Self { started: Instant::now(), backoff, attempts: 0 }
     }
 
     /// Limits one attempt, so that an unresponsive server blocks no longer than a failing one.
-    pub(super) async fn limit<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    pub(super) async fn with_timeout<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
         tokio::time::timeout(SERVER_ERROR_TIMEOUT, call)
             .await
             .unwrap_or_else(|_| Err(Error::disconnected("request timed out")))
@@ -102,15 +102,17 @@ impl Retries {
 
     /// Waits before the next attempt. Returns false if the event is dropped instead.
     pub(super) async fn wait_for_retry(&mut self, error: &Error, reason: &str) -> bool {
-        self.tried += 1;
-        let (timeout, wait) =
-            (if error.status().is_some() { SERVER_ERROR_TIMEOUT } else { UNREACHABLE_TIMEOUT }, self.wait.wait());
-        if self.started.elapsed() + wait > timeout {
-            tracing::info!(%error, reason, tried = self.tried, "dropped an event");
-            dropped();
+        self.attempts += 1;
+        let (timeout, delay) = (
+            if error.status().is_some() { SERVER_ERROR_TIMEOUT } else { UNREACHABLE_TIMEOUT },
+            self.backoff.next_delay(),
+        );
+        if self.started.elapsed() + delay > timeout {
+            tracing::info!(%error, reason, attempts = self.attempts, "dropped an event");
+            count_dropped();
             return false;
         }
-        tokio::time::sleep(wait).await;
+        tokio::time::sleep(delay).await;
         true
     }
 }
@@ -128,24 +130,24 @@ mod tests {
 
     use super::*;
 
-    async fn given_up_after(error: impl Fn() -> Error) -> Duration {
+    async fn time_until_dropped(error: impl Fn() -> Error) -> Duration {
         let started = Instant::now();
-        let mut retries = Retries::begin();
+        let mut retries = Retries::new();
         while retries.wait_for_retry(&error(), "Reason").await {}
         started.elapsed()
     }
 
     #[tokio::test(start_paused = true)]
     async fn retries_are_bounded() {
-        let failing = given_up_after(|| Status::internal("no").into()).await;
+        let failing = time_until_dropped(|| Status::internal("no").into()).await;
         assert!(failing <= SERVER_ERROR_TIMEOUT && failing > SERVER_ERROR_TIMEOUT / 4, "{failing:?}");
-        let unreachable = given_up_after(|| Error::disconnected("gone")).await;
+        let unreachable = time_until_dropped(|| Error::disconnected("gone")).await;
         assert!(
             unreachable <= UNREACHABLE_TIMEOUT && unreachable > UNREACHABLE_TIMEOUT - Duration::from_secs(20),
-            "a restart of the server is waited for: {unreachable:?}"
+            "retries must outlast a server restart: {unreachable:?}"
         );
-        let retries = Retries::begin();
-        let hanging = retries.limit(std::future::pending::<Result<(), Error>>());
+        let retries = Retries::new();
+        let hanging = retries.with_timeout(std::future::pending::<Result<(), Error>>());
         assert!(hanging.await.unwrap_err().is_outcome_unknown());
     }
 }

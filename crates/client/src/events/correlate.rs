@@ -14,7 +14,7 @@ const AGGREGATE_THRESHOLD: usize = 10;
 const AGGREGATE_INTERVAL_SECONDS: i64 = 600;
 /// The burst of events per object. One more is allowed every five minutes.
 const BURST: u32 = 25;
-const REFILL: Duration = Duration::from_secs(300);
+const REFILL_INTERVAL: Duration = Duration::from_secs(300);
 /// The size of the caches.
 const CACHE_SIZE: usize = 4096;
 
@@ -26,7 +26,7 @@ pub(super) struct Correlation {
     pub(super) count: i32,
     pub(super) text: String,
     /// The message under which it is counted; empty for aggregated events.
-    counted_as: String,
+    dedup_text: String,
 }
 
 /// What events about one object with one reason have in common.
@@ -55,21 +55,21 @@ pub(super) fn key(object: &ObjectReference, kind: &str, reason: &str) -> Key {
 }
 
 #[derive(Debug)]
-struct Similar {
+struct AggregateRecord {
     texts: Vec<String>,
     last: Timestamp,
 }
 
 #[derive(Debug)]
-struct Counted {
+struct EventRecord {
     name: String,
     count: i32,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Correlator {
-    similar: HashMap<Key, Similar>,
-    counted: HashMap<(Key, String), Counted>,
+    similar: HashMap<Key, AggregateRecord>,
+    records: HashMap<(Key, String), EventRecord>,
     buckets: HashMap<String, Bucket<FakeRelativeClock>>,
     /// The buckets' clock. It follows the events' timestamps, since events may wait in a queue.
     clock: FakeRelativeClock,
@@ -79,7 +79,7 @@ pub(super) struct Correlator {
 impl Correlator {
     /// Correlates an event. Returns `None` if it is dropped.
     pub(super) fn correlate(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Correlation> {
-        self.bound();
+        self.clear_full_caches();
         let similar = self
             .similar
             .entry(key.clone())
@@ -89,12 +89,12 @@ impl Correlator {
                 }
                 s.last = now;
             })
-            .or_insert_with(|| Similar { texts: Vec::new(), last: now });
+            .or_insert_with(|| AggregateRecord { texts: Vec::new(), last: now });
         if !similar.texts.iter().any(|t| t == text) && similar.texts.len() < AGGREGATE_THRESHOLD {
             similar.texts.push(text.to_owned());
         }
         let merged = similar.texts.len() >= AGGREGATE_THRESHOLD;
-        let (text, counted_as) = if merged {
+        let (text, dedup_text) = if merged {
             (format!("(combined from similar events): {text}"), String::new())
         } else {
             (text.to_owned(), text.to_owned())
@@ -102,35 +102,36 @@ impl Correlator {
         if !self.take_token(&key.object, now) {
             return None;
         }
-        let known = self.counted.get(&(key.clone(), counted_as.clone()));
+        let existing = self.records.get(&(key.clone(), dedup_text.clone()));
         Some(Correlation {
-            name: known.map(|c| c.name.clone()),
-            count: known.map_or(1, |c| c.count.saturating_add(1)),
+            name: existing.map(|c| c.name.clone()),
+            count: existing.map_or(1, |c| c.count.saturating_add(1)),
             text,
-            counted_as,
+            dedup_text,
         })
     }
 
     /// Records the name of the Event that was written.
-    pub(super) fn written(&mut self, key: &Key, correlation: &Correlation, name: String) {
-        self.counted.insert((key.clone(), correlation.counted_as.clone()), Counted { name, count: correlation.count });
+    pub(super) fn record_written(&mut self, key: &Key, correlation: &Correlation, name: String) {
+        self.records
+            .insert((key.clone(), correlation.dedup_text.clone()), EventRecord { name, count: correlation.count });
     }
 
     fn take_token(&mut self, object: &str, now: Timestamp) -> bool {
         if let Some(previous) = self.previous_event.replace(now) {
             self.clock.advance(Duration::try_from(now.duration_since(previous)).unwrap_or_default());
         }
-        let new_bucket = || limit::bucket(REFILL, BURST, self.clock.clone());
+        let new_bucket = || limit::bucket(REFILL_INTERVAL, BURST, self.clock.clone());
         self.buckets.entry(object.to_owned()).or_insert_with(new_bucket).check().is_ok()
     }
 
     /// The caches are only an optimization, so they are cleared when full.
-    fn bound(&mut self) {
+    fn clear_full_caches(&mut self) {
         if self.similar.len() > CACHE_SIZE {
             self.similar.clear();
         }
-        if self.counted.len() > CACHE_SIZE {
-            self.counted.clear();
+        if self.records.len() > CACHE_SIZE {
+            self.records.clear();
         }
         if self.buckets.len() > CACHE_SIZE {
             self.buckets.clear();
@@ -156,7 +157,7 @@ mod tests {
         let mut correlator = Correlator::default();
         let first = correlator.correlate(&pod(), "x", at(0)).unwrap();
         assert_eq!((first.name.as_deref(), first.count), (None, 1));
-        correlator.written(&pod(), &first, "a.1".into());
+        correlator.record_written(&pod(), &first, "a.1".into());
         let second = correlator.correlate(&pod(), "x", at(1)).unwrap();
         assert_eq!((second.name.as_deref(), second.count), (Some("a.1"), 2));
     }
@@ -169,7 +170,7 @@ mod tests {
         }
         let merged = correlator.correlate(&pod(), "x9", at(9)).unwrap();
         assert_eq!(merged.text, "(combined from similar events): x9");
-        correlator.written(&pod(), &merged, "a.9".into());
+        correlator.record_written(&pod(), &merged, "a.9".into());
         let next = correlator.correlate(&pod(), "x10", at(10)).unwrap();
         assert_eq!((next.name.as_deref(), next.count), (Some("a.9"), 2));
         assert_eq!(correlator.correlate(&pod(), "y", at(2000)).unwrap().text, "y");

@@ -1,8 +1,8 @@
 //! Records Events.
 //!
-//! As upstream, a repeated event increments one object's count, many similar events are aggregated, and events about one
-//! object are rate-limited. Callers never wait. An event is dropped if it cannot be written in time or the queue is full,
-//! and `trireme_events_dropped_total` counts both cases.
+//! As upstream, a repeated event increments one object's count, many similar events are aggregated, and events about
+//! one object are rate-limited. Callers never wait. An event is dropped if it cannot be written in time or the queue is
+//! full, and `trireme_events_dropped_total` counts both cases.
 
 mod common;
 mod correlate;
@@ -20,13 +20,13 @@ use trireme_telemetry::TraceParent;
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::error::Error;
-use crate::object::Known;
+use crate::object::TypedResource;
 use crate::params::{Patch, PatchParams, PostParams};
 use crate::tasks::Tasks;
 pub use common::{EventType, reference};
 pub use series::SeriesRecorder;
 
-use common::{QUEUE_CAPACITY, Retries, annotations, dropped, log_rejection, namespace_of, span_of};
+use common::{QUEUE_CAPACITY, Retries, annotations, count_dropped, event_span, log_rejection, namespace_of};
 use correlate::{Correlation, Correlator};
 
 #[derive(Debug)]
@@ -44,15 +44,15 @@ struct Message {
 /// Records events of one component. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct EventRecorder {
-    send: mpsc::Sender<Message>,
+    sender: mpsc::Sender<Message>,
     clock: Clock,
 }
 
 impl EventRecorder {
-    /// A recorder of `component` ("deployment-controller") on `host` (empty for what has no node).
+    /// A recorder of `component` ("deployment-controller") on `host` (empty if it does not run on a node).
     #[must_use]
     pub fn new(client: &Client, component: &str, host: &str, clock: &Clock, tasks: &Tasks) -> Self {
-        let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let writer = Writer {
             client: client.clone(),
             source: EventSource {
@@ -61,12 +61,12 @@ impl EventRecorder {
             },
             correlator: Correlator::default(),
         };
-        tasks.spawn("events", writer.run(receive));
-        Self { send, clock: clock.clone() }
+        tasks.spawn("events", writer.run(receiver));
+        Self { sender, clock: clock.clone() }
     }
 
     /// Records an event about an object.
-    pub fn event<K: Known>(&self, object: &K, kind: EventType, reason: &str, text: impl Into<String>) {
+    pub fn event<K: TypedResource>(&self, object: &K, kind: EventType, reason: &str, text: impl Into<String>) {
         self.event_for(reference(object), kind, reason, text);
     }
 
@@ -81,8 +81,8 @@ impl EventRecorder {
             unique_nanos: name::unique_nanos(self.clock.now()),
             span: trireme_telemetry::current(),
         };
-        if self.send.try_send(message).is_err() {
-            dropped();
+        if self.sender.try_send(message).is_err() {
+            count_dropped();
         }
     }
 }
@@ -96,7 +96,7 @@ struct Writer {
 impl Writer {
     async fn run(mut self, mut messages: mpsc::Receiver<Message>) {
         while let Some(message) = messages.recv().await {
-            let span = span_of(message.span);
+            let span = event_span(message.span);
             self.write(message).instrument(span).await;
         }
     }
@@ -104,12 +104,12 @@ impl Writer {
     async fn write(&mut self, message: Message) {
         let key = correlate::key(&message.object, message.kind.as_str(), &message.reason);
         let Some(correlation) = self.correlator.correlate(&key, &message.text, message.time) else { return };
-        let name = name::of(message.object.name.as_deref().unwrap_or_default(), message.unique_nanos);
-        let mut retries = Retries::begin();
+        let name = name::generate(message.object.name.as_deref().unwrap_or_default(), message.unique_nanos);
+        let mut retries = Retries::new();
         loop {
-            match retries.limit(self.try_write(&message, &correlation, &name)).await {
+            match retries.with_timeout(self.try_write(&message, &correlation, &name)).await {
                 Ok(written) => {
-                    self.correlator.written(&key, &correlation, written.metadata.name.unwrap_or_default());
+                    self.correlator.record_written(&key, &correlation, written.metadata.name.unwrap_or_default());
                     return;
                 }
                 Err(error) if error.is_outcome_unknown() => {
@@ -118,8 +118,8 @@ impl Writer {
                     }
                 }
                 // The name is unique, so an earlier attempt succeeded and only its response was lost.
-                Err(error) if retries.tried > 0 && error.is_already_exists() => {
-                    self.correlator.written(&key, &correlation, name);
+                Err(error) if retries.attempts > 0 && error.is_already_exists() => {
+                    self.correlator.record_written(&key, &correlation, name);
                     return;
                 }
                 Err(error) => return log_rejection(&error, &message.reason),
@@ -131,14 +131,14 @@ impl Writer {
         let namespace = namespace_of(&message.object);
         let events = self.client.namespaced::<Event>(&namespace);
         let annotations = annotations(&self.client, message.span);
-        if let Some(known) = &correlation.name {
+        if let Some(existing) = &correlation.name {
             let patch = json!({
                 "metadata": {"annotations": annotations},
                 "count": correlation.count,
                 "lastTimestamp": Time(message.time),
                 "message": correlation.text,
             });
-            match events.patch(known, &PatchParams::default(), &Patch::Strategic(patch)).await {
+            match events.patch(existing, &PatchParams::default(), &Patch::Strategic(patch)).await {
                 // It has expired, so create a new one.
                 Err(error) if error.is_not_found() => {}
                 other => return other,
@@ -149,7 +149,7 @@ impl Writer {
             metadata: ObjectMeta {
                 name: Some(name.to_owned()),
                 namespace: Some(namespace),
-                annotations: Some(annotations).filter(|all| !all.is_empty()),
+                annotations: Some(annotations).filter(|map| !map.is_empty()),
                 ..ObjectMeta::default()
             },
             involved_object: message.object.clone(),

@@ -1,5 +1,5 @@
-//! Events of `events.k8s.io`, which the scheduler uses. They have a microsecond timestamp and an action but no first and
-//! last timestamps, and repetitions form a series.
+//! Events of `events.k8s.io`, which the scheduler uses. They have a microsecond timestamp and an action but no first
+//! and last timestamps, and repetitions form a series.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -17,29 +17,29 @@ use tracing::Instrument as _;
 use trireme_telemetry::TraceParent;
 
 use super::common::{
-    EventType, QUEUE_CAPACITY, Retries, annotations, dropped, log_rejection, namespace_of, reference, span_of,
+    EventType, QUEUE_CAPACITY, Retries, annotations, count_dropped, event_span, log_rejection, namespace_of, reference,
 };
 use super::name;
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::error::Error;
-use crate::object::Known;
+use crate::object::TypedResource;
 use crate::params::{Patch, PatchParams, PostParams};
 use crate::tasks::Tasks;
 
 /// A series ends after this long without an event. This is also the check interval.
-const FINISH: SignedDuration = SignedDuration::from_mins(6);
+const FINISH_TIMEOUT: SignedDuration = SignedDuration::from_mins(6);
 /// An ongoing series is rewritten this often, so that it does not expire.
-const REFRESH: Duration = Duration::from_secs(30 * 60);
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30 * 60);
 /// The size of the cache.
 const CACHE_SIZE: usize = 4096;
 /// The maximum number of writes in flight. One at a time would fall behind a burst of bindings.
-const MAX_WRITES: usize = 100;
+const MAX_CONCURRENT_WRITES: usize = 100;
 
 /// Records events of `events.k8s.io`. Cheap to clone.
 #[derive(Debug, Clone)]
 pub struct SeriesRecorder {
-    send: mpsc::Sender<Box<Recorded>>,
+    sender: mpsc::Sender<Box<QueuedEvent>>,
     clock: Clock,
     controller: Arc<str>,
     instance: Arc<str>,
@@ -47,7 +47,7 @@ pub struct SeriesRecorder {
 
 /// A queued event.
 #[derive(Debug)]
-struct Recorded {
+struct QueuedEvent {
     event: Event,
     parent: Option<TraceParent>,
     may_repeat: bool,
@@ -57,14 +57,14 @@ impl SeriesRecorder {
     /// A recorder of `controller` ("default-scheduler"), which runs as `instance` ("default-scheduler-host").
     #[must_use]
     pub fn new(client: &Client, controller: &str, instance: &str, clock: &Clock, tasks: &Tasks) -> Self {
-        let (send, receive) = mpsc::channel(QUEUE_CAPACITY);
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
         let writer = Writer { client: client.clone(), clock: clock.clone() };
-        tasks.spawn("events", writer.run(receive));
-        Self { send, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
+        tasks.spawn("events", writer.run(receiver));
+        Self { sender, clock: clock.clone(), controller: controller.into(), instance: instance.into() }
     }
 
     /// Records the result of `action` on an object. `related` is a second object involved.
-    pub fn event<K: Known>(
+    pub fn event<K: TypedResource>(
         &self,
         object: &K,
         related: Option<ObjectReference>,
@@ -76,21 +76,37 @@ impl SeriesRecorder {
     }
 
     /// Like [`Self::event`], for an event that an object gets only once. It is not cached to detect repetitions.
-    pub fn unique_event<K: Known>(&self, object: &K, kind: EventType, reason_and_action: (&str, &str), note: String) {
+    pub fn unique_event<K: TypedResource>(
+        &self,
+        object: &K,
+        kind: EventType,
+        reason_and_action: (&str, &str),
+        note: String,
+    ) {
         self.record(self.build(object, kind, reason_and_action, note), false);
     }
 
     fn record(&self, event: Event, may_repeat: bool) {
-        if self.send.try_send(Box::new(Recorded { event, parent: trireme_telemetry::current(), may_repeat })).is_err() {
-            dropped();
+        if self
+            .sender
+            .try_send(Box::new(QueuedEvent { event, parent: trireme_telemetry::current(), may_repeat }))
+            .is_err()
+        {
+            count_dropped();
         }
     }
 
-    fn build<K: Known>(&self, object: &K, kind: EventType, (reason, action): (&str, &str), note: String) -> Event {
+    fn build<K: TypedResource>(
+        &self,
+        object: &K,
+        kind: EventType,
+        (reason, action): (&str, &str),
+        note: String,
+    ) -> Event {
         let (regarding, now) = (reference(object), self.clock.now());
         Event {
             metadata: ObjectMeta {
-                name: Some(name::of(regarding.name.as_deref().unwrap_or_default(), name::unique_nanos(now))),
+                name: Some(name::generate(regarding.name.as_deref().unwrap_or_default(), name::unique_nanos(now))),
                 namespace: Some(namespace_of(&regarding)),
                 ..ObjectMeta::default()
             },
@@ -119,24 +135,24 @@ impl RecentSeries {
             self.0.clear();
         }
         let key = series_key(&event);
-        let Some(known) = self.0.get_mut(&key) else {
+        let Some(existing) = self.0.get_mut(&key) else {
             self.0.insert(key, event.clone());
             return Some(event);
         };
-        let counted = known.series.as_ref().map(|series| series.count);
-        let series = EventSeries { count: counted.unwrap_or(1).saturating_add(1), last_observed_time: MicroTime(now) };
-        known.series = Some(series);
-        counted.is_none().then(|| known.clone())
+        let count = existing.series.as_ref().map(|series| series.count);
+        let series = EventSeries { count: count.unwrap_or(1).saturating_add(1), last_observed_time: MicroTime(now) };
+        existing.series = Some(series);
+        count.is_none().then(|| existing.clone())
     }
 
     /// Drops finished entries, and returns the series among them whose final count must be written.
     fn finish(&mut self, now: Timestamp) -> Vec<Event> {
         let is_finished = |event: &mut Event| {
             let last = event.series.as_ref().map(|series| &series.last_observed_time).or(event.event_time.as_ref());
-            last.is_none_or(|last| now.duration_since(last.0) > FINISH)
+            last.is_none_or(|last| now.duration_since(last.0) > FINISH_TIMEOUT)
         };
-        let ended = self.0.extract_if(|_, event| is_finished(event)).map(|(_, event)| event);
-        ended.filter(|event| event.series.is_some()).collect()
+        let finished = self.0.extract_if(|_, event| is_finished(event)).map(|(_, event)| event);
+        finished.filter(|event| event.series.is_some()).collect()
     }
 
     fn series(&self) -> Vec<Event> {
@@ -155,25 +171,25 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(self, mut queue: mpsc::Receiver<Box<Recorded>>) {
+    async fn run(self, mut queue: mpsc::Receiver<Box<QueuedEvent>>) {
         let start = tokio::time::Instant::now();
-        let mut finish = tokio::time::interval_at(start + FINISH.unsigned_abs(), FINISH.unsigned_abs());
-        let mut refresh = tokio::time::interval_at(start + REFRESH, REFRESH);
+        let mut finish = tokio::time::interval_at(start + FINISH_TIMEOUT.unsigned_abs(), FINISH_TIMEOUT.unsigned_abs());
+        let mut refresh = tokio::time::interval_at(start + REFRESH_INTERVAL, REFRESH_INTERVAL);
         let (mut recent, mut writes) = (RecentSeries::default(), FuturesUnordered::new());
         // The series that wait for a slot.
         let mut due = Vec::new();
         loop {
-            let has_slot = writes.len() < MAX_WRITES;
+            let has_slot = writes.len() < MAX_CONCURRENT_WRITES;
             if has_slot && let Some(event) = due.pop() {
                 writes.push(self.write(event).instrument(tracing::Span::none()));
                 continue;
             }
             tokio::select! {
-                recorded = queue.recv(), if has_slot => {
-                    let Some(Recorded { mut event, parent, may_repeat }) = recorded.map(|boxed| *boxed) else { break };
-                    event.metadata.annotations = Some(annotations(&self.client, parent)).filter(|all| !all.is_empty());
+                queued = queue.recv(), if has_slot => {
+                    let Some(QueuedEvent { mut event, parent, may_repeat }) = queued.map(|boxed| *boxed) else { break };
+                    event.metadata.annotations = Some(annotations(&self.client, parent)).filter(|map| !map.is_empty());
                     let event = if may_repeat { recent.observe(event, self.clock.now()) } else { Some(event) };
-                    writes.extend(event.map(|event| self.write(event).instrument(span_of(parent))));
+                    writes.extend(event.map(|event| self.write(event).instrument(event_span(parent))));
                 }
                 Some(()) = writes.next() => {}
                 _ = finish.tick() => due.extend(recent.finish(self.clock.now())),
@@ -184,9 +200,9 @@ impl Writer {
     }
 
     async fn write(&self, event: Event) {
-        let (mut retries, reason) = (Retries::begin(), event.reason.as_deref().unwrap_or_default());
+        let (mut retries, reason) = (Retries::new(), event.reason.as_deref().unwrap_or_default());
         loop {
-            match retries.limit(self.try_write(&event)).await {
+            match retries.with_timeout(self.try_write(&event)).await {
                 Ok(_) => return,
                 Err(error) if should_retry(&error, &event) => {
                     if !retries.wait_for_retry(&error, reason).await {
@@ -272,9 +288,9 @@ mod tests {
             recent.observe(event("x", "a"), at(second));
         }
         recent.observe(event("x", "b"), at(5));
-        assert_eq!(recent.finish(at(300)), [], "both may go on");
-        let ended = recent.finish(at(365));
-        assert_eq!(ended.into_iter().map(|event| event.series.unwrap().count).collect::<Vec<_>>(), [5]);
-        assert!(recent.observe(event("x", "a"), at(366)).unwrap().series.is_none(), "a new one");
+        assert_eq!(recent.finish(at(300)), [], "both may still continue");
+        let finished = recent.finish(at(365));
+        assert_eq!(finished.into_iter().map(|event| event.series.unwrap().count).collect::<Vec<_>>(), [5]);
+        assert!(recent.observe(event("x", "a"), at(366)).unwrap().series.is_none(), "starts a new series");
     }
 }

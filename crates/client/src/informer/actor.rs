@@ -1,10 +1,10 @@
 //! The supervised actor that owns an informer's objects, and decides when to list and watch.
 //!
-//! It lists, and then watches from the list's revision. A closed watch resumes where it stopped. After a 410 or a restart
-//! it lists again and compares the result with the cache, so that subscribers see only the differences.
+//! It lists, and then watches from the list's revision. A closed watch resumes where it stopped. After a 410 or a
+//! restart it lists again and compares the result with the cache, so that subscribers see only the differences.
 //!
-//! With a shard lease it watches only the shards that are held. A new shard is listed while the watch continues, and then
-//! the watch is reopened to include it. A lost shard's objects are dropped immediately. Without shards it makes no
+//! With a shard lease it watches only the shards that are held. A new shard is listed while the watch continues, and
+//! then the watch is reopened to include it. A lost shard's objects are dropped immediately. Without shards it makes no
 //! requests.
 
 use std::sync::Arc;
@@ -30,7 +30,7 @@ use super::replica::Replica;
 use super::waiters::{Waiter, Waiters};
 use crate::error::Error;
 use crate::leases::Holdings;
-use crate::object::Kept;
+use crate::object::Cacheable;
 use crate::runtime::offload;
 use crate::scope::Scope;
 use crate::transport::Progress;
@@ -42,9 +42,9 @@ const RELIST_DELAY: Duration = Duration::from_secs(1);
 /// The watch is reopened without lost shards once no more have been lost for this long.
 const NARROWING_DELAY: Duration = Duration::from_secs(10);
 /// A watch that ends sooner than this counts as failed.
-const SHORTEST_WATCH: Duration = Duration::from_secs(1);
+const MIN_WATCH_DURATION: Duration = Duration::from_secs(1);
 /// How many batches of events may be decoded ahead of the actor.
-const DECODED_AHEAD: usize = 8;
+const DECODE_BUFFER: usize = 8;
 
 pub(super) struct InformerActor<K> {
     reflector: Arc<Reflector<K>>,
@@ -104,7 +104,7 @@ pub(super) trait Mailbox: Send + Sync + std::fmt::Debug {
 }
 
 #[async_trait::async_trait]
-impl<K: Kept> Mailbox for Address<InformerActor<K>> {
+impl<K: Cacheable> Mailbox for Address<InformerActor<K>> {
     async fn register(&self, waiter: Waiter) -> Result<(), ActorError> {
         self.send(waiter).await
     }
@@ -116,48 +116,48 @@ impl<K: Kept> Mailbox for Address<InformerActor<K>> {
 
 // === impl InformerActor ===
 
-impl<K: Kept> Actor for InformerActor<K> {
+impl<K: Cacheable> Actor for InformerActor<K> {
     type Context = Context<Self>;
 
     fn started(&mut self, context: &mut Context<Self>) {
-        self.follow_up();
+        self.advance();
         actor::poll_inputs(context, Self::poll_input);
     }
 }
 
-impl<K: Kept> Handler<Waiter> for InformerActor<K> {
+impl<K: Cacheable> Handler<Waiter> for InformerActor<K> {
     type Result = ();
 
     fn handle(&mut self, waiter: Waiter, _: &mut Context<Self>) {
         self.waiters.add(waiter);
-        self.follow_up();
+        self.advance();
     }
 }
 
-impl<K: Kept> Handler<Input<K>> for InformerActor<K> {
+impl<K: Cacheable> Handler<Input<K>> for InformerActor<K> {
     type Result = ();
 
     fn handle(&mut self, input: Input<K>, context: &mut Context<Self>) {
         match input {
             Input::Shutdown => return context.stop(),
-            Input::HoldingsChanged(held) => self.hold(&held),
-            Input::Listed(Ok(listing)) => self.listed(listing),
-            Input::Listed(Err(error)) => self.failed(Verb::List, &error),
+            Input::HoldingsChanged(holdings) => self.set_holdings(&holdings),
+            Input::Listed(Ok(listing)) => self.on_listed(listing),
+            Input::Listed(Err(error)) => self.on_error(Verb::List, &error),
             Input::AcquiredShardsListed(listing) => {
                 self.acquired = None;
-                self.replica.list(listing);
+                self.replica.apply_list(listing);
                 self.watch();
             }
-            Input::Watched(update) => self.watched(update),
+            Input::Watched(update) => self.on_watch_update(update),
             Input::WaitersStalled => self.request_progress(),
             Input::Due(Verb::List) => self.list(),
             Input::Due(Verb::Watch) => self.watch(),
         }
-        self.follow_up();
+        self.advance();
     }
 }
 
-impl<K: Kept> InformerActor<K> {
+impl<K: Cacheable> InformerActor<K> {
     pub(super) fn spawn(
         reflector: Reflector<K>,
         publisher: Arc<Publisher<K>>,
@@ -168,7 +168,7 @@ impl<K: Kept> InformerActor<K> {
         let resource = reflector.resource.group_resource();
         let factory = move || {
             let mut replica = Replica::resume(&reflector.resource, publisher.clone());
-            replica.hold(&scope.holdings());
+            replica.set_holdings(&scope.holdings());
             Self {
                 reflector: reflector.clone(),
                 runtime: runtime.clone(),
@@ -188,8 +188,8 @@ impl<K: Kept> InformerActor<K> {
         if self.shutdown.poll_unpin(cx).is_ready() {
             return Poll::Ready(Input::Shutdown);
         }
-        if let Poll::Ready(Some(held)) = self.holdings.poll_next_unpin(cx) {
-            return Poll::Ready(Input::HoldingsChanged(held));
+        if let Poll::Ready(Some(holdings)) = self.holdings.poll_next_unpin(cx) {
+            return Poll::Ready(Input::HoldingsChanged(holdings));
         }
         match &mut self.phase {
             Phase::Idle => Poll::Pending,
@@ -213,7 +213,7 @@ impl<K: Kept> InformerActor<K> {
     }
 
     /// Replies to the waiters that can be released, and starts the requests that the current state calls for.
-    fn follow_up(&mut self) {
+    fn advance(&mut self) {
         let revision = self.revision();
         if self.replica.coverage().is_empty() {
             (self.phase, self.acquired) = (Phase::Idle, None);
@@ -230,15 +230,15 @@ impl<K: Kept> InformerActor<K> {
         }
     }
 
-    fn hold(&mut self, held: &Holdings) {
-        let lost = self.replica.hold(held);
+    fn set_holdings(&mut self, holdings: &Holdings) {
+        let lost = self.replica.set_holdings(holdings);
         // Events of lost shards are harmless for a while.
         if lost && let Phase::Watching(watch) = &mut self.phase {
             watch.narrowing.set(Some(Instant::now() + NARROWING_DELAY));
         }
     }
 
-    fn failed(&mut self, verb: Verb, error: &Error) {
+    fn on_error(&mut self, verb: Verb, error: &Error) {
         let has_synced = self.revision() != UNSYNCED;
         self.reflector.log_failure(error, has_synced);
         self.back_off(if error.is_gone() || !has_synced { Verb::List } else { verb });
@@ -246,7 +246,7 @@ impl<K: Kept> InformerActor<K> {
 
     fn back_off(&mut self, next: Verb) {
         let mut timer = Timer::default();
-        timer.start(self.backoff.wait());
+        timer.start(self.backoff.next_delay());
         self.phase = Phase::BackingOff(timer, next);
     }
 
@@ -259,9 +259,9 @@ impl<K: Kept> InformerActor<K> {
         self.phase = Phase::Listing(offload(&self.runtime, self.reflector.clone().list(self.replica.coverage())));
     }
 
-    fn listed(&mut self, listing: Listing<K>) {
+    fn on_listed(&mut self, listing: Listing<K>) {
         let revision = listing.revision;
-        self.replica.list(listing);
+        self.replica.apply_list(listing);
         self.waiters.request_finished(revision);
         self.backoff.reset();
         self.watch();
@@ -286,22 +286,22 @@ impl<K: Kept> InformerActor<K> {
             return;
         }
         self.waiters.requests_lost();
-        let (sender, updates) = mpsc::channel(DECODED_AHEAD);
+        let (sender, updates) = mpsc::channel(DECODE_BUFFER);
         let task = offload(&self.runtime, self.reflector.clone().watch(self.replica.coverage(), sender));
         let updates = ReceiverStream::new(updates).chain(stream::once(task.map(WatchUpdate::Closed))).boxed();
         let (stalled, narrowing) = (Timer::default(), Timer::default());
         self.phase = Phase::Watching(Watch { updates, opened: None, progress: None, stalled, narrowing });
     }
 
-    fn watched(&mut self, update: WatchUpdate<K>) {
+    fn on_watch_update(&mut self, update: WatchUpdate<K>) {
         let Phase::Watching(watch) = &mut self.phase else { return };
-        let ended_early = watch.opened.is_none_or(|opened| opened.elapsed() < SHORTEST_WATCH);
+        let ended_early = watch.opened.is_none_or(|opened| opened.elapsed() < MIN_WATCH_DURATION);
         match update {
             WatchUpdate::Opened(progress) => (watch.opened, watch.progress) = (Some(Instant::now()), progress),
             WatchUpdate::Events(events) => self.apply(events),
             WatchUpdate::Closed(Ok(())) if ended_early => self.back_off(Verb::Watch),
             WatchUpdate::Closed(Ok(())) => self.watch(),
-            WatchUpdate::Closed(Err(error)) => self.failed(Verb::Watch, &error),
+            WatchUpdate::Closed(Err(error)) => self.on_error(Verb::Watch, &error),
         }
     }
 
@@ -320,11 +320,11 @@ impl<K: Kept> InformerActor<K> {
 
     /// Requests progress for refreshes at once, and for revisions if no event brings them soon.
     fn serve_waiters(&mut self) {
-        if self.waiters.need_request() {
+        if self.waiters.needs_request() {
             self.request_progress();
         }
         let Phase::Watching(watch) = &mut self.phase else { return };
-        if self.waiters.are_covered() {
+        if self.waiters.all_requested() {
             watch.stalled.set(None);
         } else {
             watch.stalled.start(if watch.progress.is_some() { PROGRESS_DELAY } else { RELIST_DELAY });

@@ -20,35 +20,35 @@ pub(super) type ShardEpoch = (u32, i64);
 #[derive(Debug)]
 pub(super) struct Coverage {
     /// The holdings that the shards belong to.
-    held: Arc<Holdings>,
-    shards: BTreeMap<u32, Listed>,
+    holdings: Arc<Holdings>,
+    shards: BTreeMap<u32, ListedShard>,
     /// Every shard is current up to this revision.
     revision: i64,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Listed {
+struct ListedShard {
     epoch: i64,
     /// The shard's revision when the watch was opened, or when it was listed later.
     revision: i64,
 }
 
 impl Coverage {
-    pub(super) fn new(held: Arc<Holdings>) -> Self {
-        Self { held, shards: BTreeMap::new(), revision: UNSYNCED }
+    pub(super) fn new(holdings: Arc<Holdings>) -> Self {
+        Self { holdings, shards: BTreeMap::new(), revision: UNSYNCED }
     }
 
-    /// The cover of an informer that has listed the `covered` shards and watched them up to `revision`.
+    /// The coverage of an informer that has listed the `covered` shards and watched them up to `revision`.
     pub(super) fn resume(covered: Arc<Holdings>, revision: i64) -> Self {
         let shards: Vec<ShardEpoch> = covered.iter().collect();
         let mut coverage = Self::new(covered);
-        coverage.list(&shards, revision);
+        coverage.mark_listed(&shards, revision);
         coverage
     }
 
     /// Whether there is no shard to list or watch.
     pub(super) fn is_empty(&self) -> bool {
-        self.shards.is_empty() && self.held.iter().next().is_none()
+        self.shards.is_empty() && self.holdings.iter().next().is_none()
     }
 
     pub(super) fn revision(&self) -> i64 {
@@ -57,31 +57,31 @@ impl Coverage {
 
     /// The shards, each with the epoch in which it was listed.
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardEpoch> {
-        self.shards.iter().map(|(shard, listed)| (*shard, listed.epoch))
+        self.shards.iter().map(|(shard, state)| (*shard, state.epoch))
     }
 
     /// Applies new holdings. Drops the shards that were lost or reacquired, and returns whether there were any.
-    pub(super) fn hold(&mut self, held: Arc<Holdings>) -> bool {
+    pub(super) fn set_holdings(&mut self, holdings: Arc<Holdings>) -> bool {
         let before = self.shards.len();
-        let renumbered = held.shards() != self.held.shards();
-        self.shards.retain(|shard, listed| !renumbered && held.epoch(*shard) == Some(listed.epoch));
-        self.held = held;
+        let renumbered = holdings.shards() != self.holdings.shards();
+        self.shards.retain(|shard, state| !renumbered && holdings.epoch(*shard) == Some(state.epoch));
+        self.holdings = holdings;
         self.shards.len() < before
     }
 
     /// The listed shards, as holdings.
     pub(super) fn holdings(&self) -> Holdings {
-        Holdings::new(self.held.shards(), self.shards())
+        Holdings::new(self.holdings.shards(), self.shards())
     }
 
     /// Whether the shard is held in this epoch.
-    pub(super) fn wants(&self, (shard, epoch): &ShardEpoch) -> bool {
-        self.held.epoch(*shard) == Some(*epoch)
+    pub(super) fn is_held(&self, (shard, epoch): &ShardEpoch) -> bool {
+        self.holdings.epoch(*shard) == Some(*epoch)
     }
 
     /// The shards that are held and have not been listed yet.
     pub(super) fn missing(&self) -> Vec<ShardEpoch> {
-        self.held.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()
+        self.holdings.iter().filter(|(shard, _)| !self.shards.contains_key(shard)).collect()
     }
 
     /// The listed and the missing shards.
@@ -91,31 +91,31 @@ impl Coverage {
 
     /// The shard selector for a request, or `None` for everything.
     pub(super) fn selector(&self, shards: &[ShardEpoch]) -> Option<Selector> {
-        let ranges = shards.iter().map(|(shard, _)| self.held.range(*shard)).collect::<Vec<_>>();
+        let ranges = shards.iter().map(|(shard, _)| self.holdings.range(*shard)).collect::<Vec<_>>();
         Some(Selector::from(ranges)).filter(|selector| *selector != Selector::from(Range::EVERYTHING))
     }
 
     /// The shard of a partition key.
     pub(super) fn shard_of(&self, partition_key: &str) -> u32 {
-        self.held.shard_of(partition_key)
+        self.holdings.shard_of(partition_key)
     }
 
-    pub(super) fn has(&self, shard: u32) -> bool {
+    pub(super) fn contains(&self, shard: u32) -> bool {
         self.shards.contains_key(&shard)
     }
 
     /// Whether an event is new: its shard is listed, and at an earlier revision.
     pub(super) fn is_new(&self, shard: u32, revision: i64) -> bool {
-        self.shards.get(&shard).is_some_and(|listed| listed.revision < revision)
+        self.shards.get(&shard).is_some_and(|state| state.revision < revision)
     }
 
     /// Records that these shards were listed at a revision. The watch must then be reopened.
-    pub(super) fn list(&mut self, shards: &[ShardEpoch], revision: i64) {
-        for listed in self.shards.values_mut() {
-            listed.revision = listed.revision.max(self.revision);
+    pub(super) fn mark_listed(&mut self, shards: &[ShardEpoch], revision: i64) {
+        for state in self.shards.values_mut() {
+            state.revision = state.revision.max(self.revision);
         }
-        self.shards.extend(shards.iter().map(|(shard, epoch)| (*shard, Listed { epoch: *epoch, revision })));
-        self.revision = self.shards.values().map(|listed| listed.revision).min().unwrap_or(revision);
+        self.shards.extend(shards.iter().map(|(shard, epoch)| (*shard, ListedShard { epoch: *epoch, revision })));
+        self.revision = self.shards.values().map(|state| state.revision).min().unwrap_or(revision);
     }
 
     /// Records that the watch has reached a revision.
@@ -128,46 +128,46 @@ impl Coverage {
 mod tests {
     use super::*;
 
-    fn held(shards: &[ShardEpoch]) -> Arc<Holdings> {
+    fn holdings(shards: &[ShardEpoch]) -> Arc<Holdings> {
         Arc::new(Holdings::new(4, shards.iter().copied()))
     }
 
     #[test]
     fn a_new_shard_has_its_own_revision() {
-        let mut coverage = Coverage::new(held(&[(0, 5)]));
+        let mut coverage = Coverage::new(holdings(&[(0, 5)]));
         assert_eq!((coverage.missing(), coverage.revision()), (vec![(0, 5)], UNSYNCED));
-        coverage.list(&[(0, 5)], 10);
+        coverage.mark_listed(&[(0, 5)], 10);
         coverage.advance(20);
-        assert!(!coverage.hold(held(&[(0, 5), (2, 12)])));
+        assert!(!coverage.set_holdings(holdings(&[(0, 5), (2, 12)])));
         assert_eq!(coverage.missing(), [(2, 12)]);
         // The watch advanced during the list.
         coverage.advance(30);
-        coverage.list(&[(2, 12)], 15);
+        coverage.mark_listed(&[(2, 12)], 15);
         assert_eq!(coverage.revision(), 15, "the next watch starts at the new shard's revision");
         assert!(!coverage.is_new(0, 25) && !coverage.is_new(0, 30) && coverage.is_new(0, 31));
         assert!(!coverage.is_new(2, 15) && coverage.is_new(2, 16) && !coverage.is_new(3, 99));
         coverage.advance(40);
-        coverage.list(&[(1, 13)], 50);
+        coverage.mark_listed(&[(1, 13)], 50);
         assert_eq!(coverage.revision(), 40);
         assert!(!coverage.is_new(2, 40) && coverage.is_new(2, 41));
     }
 
     #[test]
     fn a_reacquired_shard_is_relisted() {
-        let mut coverage = Coverage::new(held(&[(0, 5), (1, 6)]));
-        coverage.list(&[(0, 5), (1, 6)], 10);
-        assert!(coverage.hold(held(&[(0, 11), (1, 6)])));
+        let mut coverage = Coverage::new(holdings(&[(0, 5), (1, 6)]));
+        coverage.mark_listed(&[(0, 5), (1, 6)], 10);
+        assert!(coverage.set_holdings(holdings(&[(0, 11), (1, 6)])));
         assert_eq!((coverage.missing(), coverage.all()), (vec![(0, 11)], vec![(1, 6), (0, 11)]));
         // With another shard count, the same number covers different keys.
-        assert!(coverage.hold(Arc::new(Holdings::new(8, [(1, 6)]))));
-        assert_eq!((coverage.has(1), coverage.missing()), (false, vec![(1, 6)]));
+        assert!(coverage.set_holdings(Arc::new(Holdings::new(8, [(1, 6)]))));
+        assert_eq!((coverage.contains(1), coverage.missing()), (false, vec![(1, 6)]));
     }
 
     #[test]
     fn a_selector_is_used_only_for_a_subset_of_shards() {
-        let coverage = Coverage::new(held(&[]));
+        let coverage = Coverage::new(holdings(&[]));
         assert!(coverage.selector(&[(0, 1), (1, 1), (2, 1), (3, 1)]).is_none());
-        assert!(coverage.selector(&[(2, 1)]).is_some_and(|selector| !selector.holds("")));
+        assert!(coverage.selector(&[(2, 1)]).is_some_and(|selector| !selector.contains_key("")));
         assert!(Coverage::new(Arc::new(Holdings::new(1, []))).selector(&[(0, 1)]).is_none());
     }
 }

@@ -1,11 +1,12 @@
 //! Informers: local caches of the objects of a selection.
 //!
-//! A supervised actor lists and watches. Readers get immutable snapshots, and subscribers get each change once and in order, with its
-//! cause and revision. A late subscriber first gets the existing objects as additions, and one that falls far behind gets
-//! only the net difference ([`Subscription`]).
+//! A supervised actor lists and watches. Readers get immutable snapshots, and subscribers get each change once and in
+//! order, with its cause and revision. A late subscriber first gets the existing objects as additions, and one that
+//! falls far behind gets only the net difference ([`Subscription`]).
 //!
-//! With a shard lease ([`Builder::within`]) it caches only the shards that are held, so a worker's memory is proportional
-//! to its share. A shard is listed after its lease was written, so its objects are never older than the lease.
+//! With a shard lease ([`Builder::within`]) it caches only the shards that are held, so a worker's memory is
+//! proportional to its share. A shard is listed after its lease was written, so its objects are never older than the
+//! lease.
 
 mod actor;
 mod coverage;
@@ -31,7 +32,7 @@ use self::waiters::Waiter;
 use crate::client::Client;
 use crate::key::ObjectKey;
 use crate::leases::{Holdings, ShardLease};
-use crate::object::{ApiResource, Kept, Known};
+use crate::object::{ApiResource, Cacheable, TypedResource};
 use crate::params::ListParams;
 use crate::scope::Scope;
 use crate::tasks::Tasks;
@@ -75,7 +76,7 @@ pub struct Builder<K> {
     scope: Scope,
 }
 
-impl<K: Known> Informer<K> {
+impl<K: TypedResource> Informer<K> {
     /// Watches a typed kind.
     #[must_use]
     pub fn builder(client: &Client) -> Builder<K> {
@@ -83,7 +84,7 @@ impl<K: Known> Informer<K> {
     }
 }
 
-impl<K: Kept> Builder<K> {
+impl<K: Cacheable> Builder<K> {
     fn new(client: &Client, resource: ApiResource) -> Self {
         let reflector = Reflector {
             client: client.clone(),
@@ -91,10 +92,10 @@ impl<K: Kept> Builder<K> {
             namespace: String::new(),
             selection: ListParams::default(),
             metadata_only: false,
-            fleeting: false,
+            revocable: false,
             transform: None,
         };
-        Self { reflector, indexes: Vec::new(), scope: Scope::of(None) }
+        Self { reflector, indexes: Vec::new(), scope: Scope::new(None) }
     }
 
     /// Only in this namespace.
@@ -141,15 +142,15 @@ impl<K: Kept> Builder<K> {
 
     /// Access may be lost, as a node loses a Secret with its last Pod, so a rejection after the first list is expected.
     #[must_use]
-    pub fn fleeting(mut self) -> Self {
-        self.reflector.fleeting = true;
+    pub fn revocable(mut self) -> Self {
+        self.reflector.revocable = true;
         self
     }
 
     /// Only the shards that this lease holds.
     #[must_use]
     pub fn within(mut self, lease: &ShardLease) -> Self {
-        self.scope = Scope::of(Some(lease));
+        self.scope = Scope::new(Some(lease));
         self
     }
 
@@ -166,7 +167,7 @@ impl<K: Kept> Builder<K> {
     }
 }
 
-impl<K: Kept> Informer<K> {
+impl<K: Cacheable> Informer<K> {
     /// Watches a resource known at run time (`DynObject` or `MetaObject`).
     #[must_use]
     pub fn dynamic(client: &Client, resource: &ApiResource) -> Builder<K> {
@@ -198,9 +199,9 @@ impl<K: Kept> Informer<K> {
     }
 
     fn subscription(&self, missed: Option<Arc<Notify>>) -> Subscription<K> {
-        let (feed, subscription) = subscription::pair(missed);
+        let (subscriber, subscription) = subscription::pair(missed);
         if let Some(publisher) = self.publisher.upgrade() {
-            publisher.subscribe(feed);
+            publisher.subscribe(subscriber);
         }
         subscription
     }
@@ -219,7 +220,7 @@ impl<K: Kept> Informer<K> {
 
     /// Waits until the first list is in the store.
     pub async fn synced(&self) {
-        self.past(coverage::UNSYNCED + 1).await;
+        self.wait_for_revision(coverage::UNSYNCED + 1).await;
     }
 
     /// Waits until everything up to this revision is in the store.
@@ -255,7 +256,7 @@ impl<K: Kept> Informer<K> {
 
     /// Whether it watches exactly the shards of this scope.
     pub(crate) fn is_within(&self, scope: &Scope) -> bool {
-        self.scope.is(scope)
+        self.scope.is_same(scope)
     }
 
     /// The number of objects in each watched shard.
@@ -263,8 +264,8 @@ impl<K: Kept> Informer<K> {
     pub fn counts(&self) -> BTreeMap<u32, u64> {
         let covered = self.covered.borrow().clone();
         let mut counts: BTreeMap<u32, u64> = covered.iter().map(|(shard, _)| (shard, 0)).collect();
-        self.store.each(|key, _| {
-            if let Some(count) = counts.get_mut(&covered.shard_of(key.place())) {
+        self.store.for_each(|key, _| {
+            if let Some(count) = counts.get_mut(&covered.shard_of(key.partition_key())) {
                 *count += 1;
             }
         });
@@ -273,25 +274,25 @@ impl<K: Kept> Informer<K> {
 
     /// Whether the shard of this partition key is watched.
     #[must_use]
-    pub fn looks_at(&self, partition_key: &str) -> bool {
+    pub fn watches_partition(&self, partition_key: &str) -> bool {
         let covered = self.covered.borrow();
         covered.epoch(covered.shard_of(partition_key)).is_some()
     }
 
     /// Waits until a shard has been listed in this epoch or a later one.
-    pub(crate) async fn covers(&self, shard: u32, epoch: i64) {
+    pub(crate) async fn wait_for_shard(&self, shard: u32, epoch: i64) {
         let mut covered = self.covered.clone();
         if covered.wait_for(|covered| covered.epoch(shard) == Some(epoch)).await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Waits until `seen` accepts the object at `key`, which is `None` if it does not exist.
-    pub async fn until(&self, key: &ObjectKey, mut seen: impl FnMut(Option<&K>) -> bool) {
+    /// Waits until `predicate` accepts the object at `key`, which is `None` if it does not exist.
+    pub async fn until(&self, key: &ObjectKey, mut predicate: impl FnMut(Option<&K>) -> bool) {
         let mut revision = self.revision.clone();
         loop {
             revision.mark_unchanged();
-            if seen(self.store.get(key).as_deref()) {
+            if predicate(self.store.get(key).as_deref()) {
                 return;
             }
             if revision.changed().await.is_err() {
@@ -300,10 +301,28 @@ impl<K: Kept> Informer<K> {
         }
     }
 
-    async fn past(&self, revision: i64) {
+    async fn wait_for_revision(&self, revision: i64) {
         let mut receiver = self.revision.clone();
-        if receiver.wait_for(|at| *at >= revision).await.is_err() {
+        if receiver.wait_for(|current| *current >= revision).await.is_err() {
             std::future::pending::<()>().await;
         }
+    }
+}
+
+// === Deprecated aliases ===
+
+impl<K: Cacheable> Builder<K> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `revocable`")]
+    pub fn fleeting(self) -> Self {
+        self.revocable()
+    }
+}
+
+impl<K: Cacheable> Informer<K> {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `watches_partition`")]
+    pub fn looks_at(&self, partition_key: &str) -> bool {
+        self.watches_partition(partition_key)
     }
 }

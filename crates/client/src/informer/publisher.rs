@@ -12,7 +12,7 @@ use super::snapshot::Snapshot;
 use super::store::Store;
 use super::subscription::Subscriber;
 use crate::leases::Holdings;
-use crate::object::Kept;
+use crate::object::Cacheable;
 
 pub(super) struct Publisher<K> {
     pub(super) store: Store<K>,
@@ -20,7 +20,8 @@ pub(super) struct Publisher<K> {
     pub(super) revision: watch::Sender<i64>,
     /// The shards that have been listed.
     pub(super) covered: watch::Sender<Arc<Holdings>>,
-    /// Locked while a snapshot is published, so that a new subscriber sees each change in either its snapshot or its events.
+    /// Locked while a snapshot is published, so that a new subscriber sees each change in either its snapshot or its
+    /// events.
     subscribers: Mutex<Vec<Subscriber<K>>>,
 }
 
@@ -41,7 +42,7 @@ pub(super) enum Origin {
     Shard,
 }
 
-impl<K: Kept> Publisher<K> {
+impl<K: Cacheable> Publisher<K> {
     pub(super) fn new(store: Store<K>) -> Self {
         let covered = watch::Sender::new(Arc::new(Holdings::new(1, [])));
         Self { store, revision: watch::Sender::new(UNSYNCED), covered, subscribers: Mutex::default() }

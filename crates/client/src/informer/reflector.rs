@@ -13,12 +13,12 @@ use super::snapshot::Entry;
 use crate::client::Client;
 use crate::decode::decode;
 use crate::error::Error;
-use crate::object::{ApiResource, Kept, MetaObject};
+use crate::object::{ApiResource, Cacheable, MetaObject};
 use crate::params::ListParams;
 use crate::transport::{Progress, RawEvent, RawObject, Request};
 
 /// The maximum number of watch events in one message to the actor.
-const BATCH: usize = 64;
+const MAX_BATCH_SIZE: usize = 64;
 
 type Transform<K> = Arc<dyn Fn(&mut K) + Send + Sync>;
 
@@ -30,7 +30,7 @@ pub(super) struct Reflector<K> {
     pub(super) selection: ListParams,
     pub(super) metadata_only: bool,
     /// Losing access after the first list is expected.
-    pub(super) fleeting: bool,
+    pub(super) revocable: bool,
     pub(super) transform: Option<Transform<K>>,
 }
 
@@ -68,7 +68,7 @@ pub(super) enum WatchUpdate<K> {
     Closed(Result<(), Error>),
 }
 
-impl<K: Kept> Reflector<K> {
+impl<K: Cacheable> Reflector<K> {
     fn request(&self, verb: &'static str, coverage: &Coverage, shards: &[ShardEpoch]) -> Request {
         let mut request = Request::new(verb, &self.resource, &self.namespace, "");
         request.metadata_only = self.metadata_only;
@@ -99,20 +99,20 @@ impl<K: Kept> Reflector<K> {
                     Ok(listing) => return listing,
                     Err(error) => self.log_failure(&error, true),
                 }
-                tokio::time::sleep(backoff.wait()).await;
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
 
     async fn fetch(&self, request: &Request, shards: &[ShardEpoch]) -> Result<Listing<K>, Error> {
-        let listed = self.client.list(request).await?;
-        let mut objects = Vec::with_capacity(listed.items.len());
-        for item in listed.items {
+        let list = self.client.list(request).await?;
+        let mut objects = Vec::with_capacity(list.items.len());
+        for item in list.items {
             objects.push(self.decode(&RawObject { object: item.object, revision: 0, cause: item.cause }));
             // A large list takes seconds, and lease renewals run on the same threads.
             tokio::task::coop::consume_budget().await;
         }
-        Ok(Listing { shards: shards.to_vec(), revision: listed.revision, objects })
+        Ok(Listing { shards: shards.to_vec(), revision: list.revision, objects })
     }
 
     /// Watches the listed shards from their revision, until the watch ends.
@@ -132,7 +132,7 @@ impl<K: Kept> Reflector<K> {
             let mut stream = self.client.watch(&request).await?;
             let _ = updates.send(WatchUpdate::Opened(stream.progress.take())).await;
             let mut received = Vec::new();
-            while stream.events.recv_many(&mut received, BATCH).await > 0 {
+            while stream.events.recv_many(&mut received, MAX_BATCH_SIZE).await > 0 {
                 // An error is the last item of a stream. The events before it are still delivered.
                 let failure = received.pop_if(|item| item.is_err()).transpose();
                 let events: Vec<_> =
@@ -176,7 +176,7 @@ impl<K: Kept> Reflector<K> {
         let key = metadata.as_ref().map(|metadata| metadata.key().to_string()).unwrap_or_default();
         metrics::counter!("trireme_informer_unreadable_total", "resource" => resource.clone()).increment(1);
         tracing::error!(%resource, key, %error, "skipping an object that cannot be decoded");
-        let revision = if raw.revision > 0 { raw.revision } else { metadata.as_ref().map_or(0, Kept::revision) };
+        let revision = if raw.revision > 0 { raw.revision } else { metadata.as_ref().map_or(0, Cacheable::revision) };
         Decoded::Invalid { metadata: metadata.map(Box::new), cause: raw.cause, revision }
     }
 
@@ -185,7 +185,7 @@ impl<K: Kept> Reflector<K> {
         let resource = self.resource.group_resource();
         match error.code() {
             Some(410) => tracing::debug!(resource, "the watch's revision was compacted; relisting"),
-            Some(403) if self.fleeting && has_synced => tracing::debug!(resource, %error, "access was revoked"),
+            Some(403) if self.revocable && has_synced => tracing::debug!(resource, %error, "access was revoked"),
             Some(_) => tracing::warn!(resource, %error, "list or watch failed"),
             // The transport logs a broken connection once for all its users.
             None => tracing::debug!(resource, %error, "list or watch failed"),

@@ -13,7 +13,7 @@ use super::reflector::{Decoded, Listing, WatchEvent};
 use super::snapshot::{Entry, Snapshot};
 use crate::key::ObjectKey;
 use crate::leases::Holdings;
-use crate::object::{ApiResource, Kept};
+use crate::object::{ApiResource, Cacheable};
 
 pub(super) struct Replica<K> {
     /// Needed to compute an object's shard.
@@ -23,7 +23,7 @@ pub(super) struct Replica<K> {
     publisher: Arc<Publisher<K>>,
 }
 
-impl<K: Kept> Replica<K> {
+impl<K: Cacheable> Replica<K> {
     /// Starts from the last published state, so that after a restart a list yields only the differences.
     pub(super) fn resume(resource: &ApiResource, publisher: Arc<Publisher<K>>) -> Self {
         let coverage = Coverage::resume(publisher.covered.borrow().clone(), *publisher.revision.borrow());
@@ -36,12 +36,12 @@ impl<K: Kept> Replica<K> {
     }
 
     /// Applies new holdings, and drops the objects of lost shards. Returns whether any shard was lost.
-    pub(super) fn hold(&mut self, held: &Holdings) -> bool {
-        if !self.coverage.hold(Arc::new(held.cached())) {
+    pub(super) fn set_holdings(&mut self, holdings: &Holdings) -> bool {
+        if !self.coverage.set_holdings(Arc::new(holdings.cached())) {
             return false;
         }
         self.publish_coverage();
-        let lost = self.snapshot.iter().filter(|(_, entry)| !self.coverage.has(self.shard_of(&*entry.object)));
+        let lost = self.snapshot.iter().filter(|(_, entry)| !self.coverage.contains(self.shard_of(&*entry.object)));
         let lost: Vec<ObjectKey> = lost.map(|(key, _)| key.clone()).collect();
         let mut updates = Vec::new();
         for old in lost.iter().filter_map(|key| self.snapshot.remove(key, &self.publisher.store.indexes)) {
@@ -62,15 +62,15 @@ impl<K: Kept> Replica<K> {
         self.publisher.revision.send_replace(self.coverage.revision());
     }
 
-    fn shard_of(&self, object: &impl Kept) -> u32 {
-        self.coverage.shard_of(object.identity().place(&self.resource))
+    fn shard_of(&self, object: &impl Cacheable) -> u32 {
+        self.coverage.shard_of(object.identity().shard_key(&self.resource))
     }
 
     // --- lists
 
     /// Replaces the contents of the listed shards that are still held, and publishes the differences.
-    pub(super) fn list(&mut self, Listing { mut shards, revision, objects }: Listing<K>) {
-        shards.retain(|shard| self.coverage.wants(shard));
+    pub(super) fn apply_list(&mut self, Listing { mut shards, revision, objects }: Listing<K>) {
+        shards.retain(|shard| self.coverage.is_held(shard));
         let is_listed = |shard: u32| shards.iter().any(|(number, _)| *number == shard);
         let entries = objects.into_iter().filter_map(|object| match object {
             Decoded::Object(entry) => Some(entry),
@@ -79,13 +79,13 @@ impl<K: Kept> Replica<K> {
         });
         // A server without shard selectors returns everything.
         let entries = entries.filter(|entry| is_listed(self.shard_of(&*entry.object)));
-        let fresh = entries.map(|entry| (entry.object.key(), entry)).collect();
-        let changes = self.replace(fresh, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
-            let was_watched = self.coverage.has(self.shard_of(&**change.object()));
+        let listed = entries.map(|entry| (entry.object.key(), entry)).collect();
+        let changes = self.replace(listed, revision, &is_listed).into_iter().map(|(change, cause, revision)| {
+            let was_watched = self.coverage.contains(self.shard_of(&**change.object()));
             Update { change, cause, revision, origin: if was_watched { Origin::Write } else { Origin::Shard } }
         });
         let updates = changes.collect();
-        self.coverage.list(&shards, revision);
+        self.coverage.mark_listed(&shards, revision);
         self.publisher.publish(&self.snapshot, updates);
         self.publish_coverage();
         self.publish_revision();
@@ -94,16 +94,16 @@ impl<K: Kept> Replica<K> {
     /// Replaces the objects of the listed shards in the snapshot.
     fn replace(
         &mut self,
-        fresh: BTreeMap<ObjectKey, Entry<K>>,
+        listed: BTreeMap<ObjectKey, Entry<K>>,
         revision: i64,
         is_listed: &dyn Fn(u32) -> bool,
     ) -> Vec<(Change<K>, Cause, i64)> {
         let mut events = Vec::new();
         // New shards have no objects to replace.
-        let is_known = self.coverage.shards().any(|(shard, _)| is_listed(shard));
-        let cached = self.snapshot.iter().filter(|_| is_known);
+        let has_cached = self.coverage.shards().any(|(shard, _)| is_listed(shard));
+        let cached = self.snapshot.iter().filter(|_| has_cached);
         let deleted: Vec<ObjectKey> = cached
-            .filter(|(key, entry)| !fresh.contains_key(key) && is_listed(self.shard_of(&*entry.object)))
+            .filter(|(key, entry)| !listed.contains_key(key) && is_listed(self.shard_of(&*entry.object)))
             .map(|(key, _)| key.clone())
             .collect();
         for key in deleted {
@@ -111,20 +111,20 @@ impl<K: Kept> Replica<K> {
                 events.push((Change::Deleted(old.object), Cause::default(), revision));
             }
         }
-        for (key, entry) in fresh {
-            let (object, cause, at) = (entry.object.clone(), entry.cause, entry.revision);
-            let known = self.snapshot.get(&key);
-            if known.is_some_and(|k| k.revision == at && k.object.uid() == object.uid()) {
+        for (key, entry) in listed {
+            let (object, cause, new_revision) = (entry.object.clone(), entry.cause, entry.revision);
+            let existing = self.snapshot.get(&key);
+            if existing.is_some_and(|old| old.revision == new_revision && old.object.uid() == object.uid()) {
                 continue;
             }
             match self.snapshot.insert(key, entry, &self.publisher.store.indexes) {
-                None => events.push((Change::Added(object), cause, at)),
+                None => events.push((Change::Added(object), cause, new_revision)),
                 Some(old) if old.object.uid() == object.uid() => {
-                    events.push((Change::Updated { old: old.object, new: object }, cause, at));
+                    events.push((Change::Updated { old: old.object, new: object }, cause, new_revision));
                 }
                 Some(old) => {
-                    events.push((Change::Deleted(old.object), Cause::default(), at));
-                    events.push((Change::Added(object), cause, at));
+                    events.push((Change::Deleted(old.object), Cause::default(), new_revision));
+                    events.push((Change::Added(object), cause, new_revision));
                 }
             }
         }
@@ -169,14 +169,14 @@ impl<K: Kept> Replica<K> {
     }
 
     /// Removes an object, and returns its cached version.
-    fn delete(&mut self, object: &impl Kept, revision: i64) -> Option<Arc<K>> {
+    fn delete(&mut self, object: &impl Cacheable, revision: i64) -> Option<Arc<K>> {
         if !self.is_new(object, revision) {
             return None;
         }
         self.snapshot.remove(&object.key(), &self.publisher.store.indexes).map(|old| old.object)
     }
 
-    fn is_new(&self, object: &impl Kept, revision: i64) -> bool {
+    fn is_new(&self, object: &impl Cacheable, revision: i64) -> bool {
         let is_new = self.coverage.is_new(self.shard_of(object), revision);
         if !is_new {
             tracing::debug!(key = %object.key(), revision, "ignoring a duplicate event or one of an unwatched shard");

@@ -42,7 +42,7 @@ impl<K> Store<K> {
     #[must_use]
     pub fn of(indexes: Vec<(&'static str, IndexFn<K>)>, objects: impl IntoIterator<Item = K>) -> Self
     where
-        K: crate::object::Kept,
+        K: crate::object::Cacheable,
     {
         let store = Self::new(indexes);
         let mut snapshot = Snapshot::default();
@@ -98,7 +98,7 @@ impl<K> Store<K> {
     }
 
     /// Calls `visit` for every entry.
-    pub(crate) fn each(&self, mut visit: impl FnMut(&ObjectKey, &Entry<K>)) {
+    pub(crate) fn for_each(&self, mut visit: impl FnMut(&ObjectKey, &Entry<K>)) {
         self.current.load_full().iter().for_each(|(key, entry)| visit(key, entry));
     }
 

@@ -5,7 +5,8 @@
 //! subscriber.
 //!
 //! A subscriber that wants only new events reads the informer's store, which is ahead of its queue. An object may have
-//! changed back, or come and gone, without leaving a net change, so that subscriber is notified when events were merged.
+//! changed back, or come and gone, without leaving a net change, so that subscriber is notified when events were
+//! merged.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::error::TryRecvError;
 
 use super::event::{Change, Event};
-use crate::object::Kept;
+use crate::object::Cacheable;
 
 /// The number of events that are queued before they are merged.
 const COALESCE_THRESHOLD: usize = 4096;
@@ -50,15 +51,15 @@ struct Pending<K> {
     /// At this length, the events are merged.
     coalesce_at: usize,
     /// The informer has stopped.
-    ended: bool,
+    closed: bool,
     /// The subscriber is gone.
     unsubscribed: bool,
 }
 
-/// Creates both ends. A subscriber to new events only passes `missed`.
+/// Creates both ends. `missed` is given for a subscriber that wants only new events.
 pub(super) fn pair<K>(missed: Option<Arc<Notify>>) -> (Subscriber<K>, Subscription<K>) {
     let pending =
-        Pending { events: VecDeque::new(), coalesce_at: COALESCE_THRESHOLD, ended: false, unsubscribed: false };
+        Pending { events: VecDeque::new(), coalesce_at: COALESCE_THRESHOLD, closed: false, unsubscribed: false };
     let shared = Arc::new(Shared { pending: Mutex::new(pending), notify: Notify::new() });
     (Subscriber { missed, shared: shared.clone() }, Subscription { shared })
 }
@@ -89,7 +90,7 @@ impl<K> Subscription<K> {
         let mut pending = self.shared.pending.lock();
         match pending.events.pop_front() {
             Some(event) => Ok(event),
-            None if pending.ended => Err(TryRecvError::Disconnected),
+            None if pending.closed => Err(TryRecvError::Disconnected),
             None => {
                 // Release the memory of a burst.
                 pending.events.shrink_to(IDLE_CAPACITY);
@@ -107,7 +108,7 @@ impl<K> Drop for Subscription<K> {
     }
 }
 
-impl<K: Kept> Subscriber<K> {
+impl<K: Cacheable> Subscriber<K> {
     /// Whether the subscriber skips the objects that come and go with their shard.
     pub(super) fn changes_only(&self) -> bool {
         self.missed.is_some()
@@ -143,33 +144,33 @@ impl<K: Kept> Subscriber<K> {
 
 impl<K> Drop for Subscriber<K> {
     fn drop(&mut self) {
-        self.shared.pending.lock().ended = true;
+        self.shared.pending.lock().closed = true;
         self.shared.notify.notify_one();
     }
 }
 
 /// Merges events to their net effect: at most a deletion and an addition per object, each at the position of its latest
 /// part.
-fn coalesce<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
+fn coalesce<K: Cacheable>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
     let mut merged: Vec<Option<Event<K>>> = Vec::with_capacity(events.len());
-    let mut newest = HashMap::new();
+    let mut positions = HashMap::new();
     for mut event in events {
         let key = event.change.object().key();
-        let known: Option<&usize> = newest.get(&key);
-        let earlier = known.and_then(|at| merged.get_mut(*at)).and_then(Option::take);
+        let position: Option<&usize> = positions.get(&key);
+        let earlier = position.and_then(|index| merged.get_mut(*index)).and_then(Option::take);
         if let Some(earlier) = earlier {
             match (earlier.change, event.change) {
                 // The deletion of an earlier object with this name stays separate.
                 (Change::Deleted(old), change @ (Change::Added(_) | Change::Updated { .. })) => {
-                    let gone = Event { change: Change::Deleted(old), ..earlier };
-                    if let Some(slot) = newest.get(&key).and_then(|at| merged.get_mut(*at)) {
-                        *slot = Some(gone);
+                    let deletion = Event { change: Change::Deleted(old), ..earlier };
+                    if let Some(slot) = positions.get(&key).and_then(|index| merged.get_mut(*index)) {
+                        *slot = Some(deletion);
                     }
                     event.change = change;
                 }
                 // The subscriber never saw it.
                 (Change::Added(_), Change::Deleted(_)) => {
-                    newest.remove(&key);
+                    positions.remove(&key);
                     continue;
                 }
                 (Change::Added(_), Change::Updated { new, .. }) => event.change = Change::Added(new),
@@ -179,7 +180,7 @@ fn coalesce<K: Kept>(events: VecDeque<Event<K>>) -> VecDeque<Event<K>> {
                 (_, change) => event.change = change,
             }
         }
-        newest.insert(key, merged.len());
+        positions.insert(key, merged.len());
         merged.push(Some(event));
     }
     merged.into_iter().flatten().collect()
@@ -193,11 +194,11 @@ mod tests {
 
     use super::*;
 
-    fn map(name: &str, revision: i64) -> Arc<ConfigMap> {
-        let mut map = ConfigMap::default();
-        map.metadata.name = Some(name.to_owned());
-        map.metadata.resource_version = Some(revision.to_string());
-        Arc::new(map)
+    fn config_map(name: &str, revision: i64) -> Arc<ConfigMap> {
+        let mut config_map = ConfigMap::default();
+        config_map.metadata.name = Some(name.to_owned());
+        config_map.metadata.resource_version = Some(revision.to_string());
+        Arc::new(config_map)
     }
 
     fn event(change: Change<ConfigMap>) -> Event<ConfigMap> {
@@ -218,7 +219,7 @@ mod tests {
     fn a_subscriber_that_keeps_up_sees_every_version() {
         let (sender, mut subscription) = pair(None);
         for revision in 1..100 {
-            let change = Change::Updated { old: map("a", revision), new: map("a", revision + 1) };
+            let change = Change::Updated { old: config_map("a", revision), new: config_map("a", revision + 1) };
             assert!(sender.send(event(change)));
         }
         assert_eq!(drain(&mut subscription).len(), 99);
@@ -229,23 +230,29 @@ mod tests {
     #[test]
     fn a_stalled_subscriber_gets_net_changes() {
         let (sender, mut subscription) = pair(None);
-        sender.send(event(Change::Updated { old: map("changes", 1), new: map("changes", 2) }));
-        sender.send(event(Change::Added(map("comes", 3))));
-        sender.send(event(Change::Added(map("came and went", 4))));
-        sender.send(event(Change::Deleted(map("came and went", 5))));
-        sender.send(event(Change::Deleted(map("recreated", 6))));
-        sender.send(event(Change::Added(map("recreated", 7))));
-        sender.send(event(Change::Updated { old: map("goes", 7), new: map("goes", 8) }));
-        sender.send(event(Change::Deleted(map("goes", 9))));
+        sender.send(event(Change::Updated { old: config_map("changes", 1), new: config_map("changes", 2) }));
+        sender.send(event(Change::Added(config_map("comes", 3))));
+        sender.send(event(Change::Added(config_map("came and went", 4))));
+        sender.send(event(Change::Deleted(config_map("came and went", 5))));
+        sender.send(event(Change::Deleted(config_map("recreated", 6))));
+        sender.send(event(Change::Added(config_map("recreated", 7))));
+        sender.send(event(Change::Updated { old: config_map("goes", 7), new: config_map("goes", 8) }));
+        sender.send(event(Change::Deleted(config_map("goes", 9))));
         let mut last = 10;
         for _ in 0..100_000 {
             last += 1;
-            sender.send(event(Change::Updated { old: map("changes", last - 1), new: map("changes", last) }));
+            sender.send(event(Change::Updated {
+                old: config_map("changes", last - 1),
+                new: config_map("changes", last),
+            }));
         }
         assert!(subscription.shared.pending.lock().events.len() <= COALESCE_THRESHOLD);
         for _ in 0..COALESCE_THRESHOLD {
             last += 1;
-            sender.send(event(Change::Updated { old: map("changes", last - 1), new: map("changes", last) }));
+            sender.send(event(Change::Updated {
+                old: config_map("changes", last - 1),
+                new: config_map("changes", last),
+            }));
         }
         let events = drain(&mut subscription);
         assert_eq!(events[..4], ["+comes@3", "-recreated@6", "+recreated@7", "-goes@9"]);
@@ -258,10 +265,10 @@ mod tests {
         let missed = Arc::new(Notify::new());
         let (sender, mut subscription) = pair(Some(missed.clone()));
         for revision in 1..COALESCE_THRESHOLD as i64 {
-            sender.send(event(Change::Updated { old: map("a", revision), new: map("a", revision + 1) }));
+            sender.send(event(Change::Updated { old: config_map("a", revision), new: config_map("a", revision + 1) }));
         }
-        assert!(missed.notified().now_or_never().is_none(), "it has every version");
-        sender.send(event(Change::Added(map("b", 9999))));
+        assert!(missed.notified().now_or_never().is_none(), "no version was dropped yet");
+        sender.send(event(Change::Added(config_map("b", 9999))));
         assert!(missed.notified().now_or_never().is_some());
         assert_eq!(drain(&mut subscription).len(), 2);
     }
@@ -270,6 +277,6 @@ mod tests {
     fn sending_fails_after_unsubscribe() {
         let (sender, subscription) = pair(None);
         drop(subscription);
-        assert!(!sender.send(event(Change::Added(map("a", 1)))));
+        assert!(!sender.send(event(Change::Added(config_map("a", 1)))));
     }
 }

@@ -32,12 +32,12 @@ impl Waiters {
     }
 
     /// Whether a refresh needs a request.
-    pub(super) fn need_request(&self) -> bool {
+    pub(super) fn needs_request(&self) -> bool {
         !self.refreshes.is_empty()
     }
 
     /// Whether every waiter is covered by a request in flight.
-    pub(super) fn are_covered(&self) -> bool {
+    pub(super) fn all_requested(&self) -> bool {
         self.revisions.is_empty() && self.refreshes.is_empty()
     }
 
@@ -60,7 +60,7 @@ impl Waiters {
 
     /// Replies to the waiters for revisions up to this one.
     pub(super) fn reached(&mut self, revision: i64) {
-        for (_, reply) in self.revisions.extract_if(.., |(wanted, _)| *wanted <= revision) {
+        for (_, reply) in self.revisions.extract_if(.., |(target, _)| *target <= revision) {
             let _ = reply.send(());
         }
     }

@@ -1,7 +1,7 @@
 //! The supervised actor that owns a worker's leases.
 //!
-//! When it panics, all work pauses. The next actor keeps the worker's identity and acquires its shards again in new epochs,
-//! without waiting for an expiry.
+//! When it panics, all work pauses. The next actor keeps the worker's identity and acquires its shards again in new
+//! epochs, without waiting for an expiry.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use k8s_openapi::api::coordination::v1::Lease;
 
-use super::encoding::{Encoding, NAMESPACE, name, worker_lease};
+use super::encoding::{Encoding, NAMESPACE, name, worker_lease_name};
 use super::id::LeaseId;
-use super::record::{GroupSnapshot, Keys, Move, Records};
+use super::record::{GroupSnapshot, KeyCounts, RecordStore, RecordUpdate};
 use super::settings::Settings;
 use crate::api::Api;
 use crate::client::Client;
@@ -42,14 +42,14 @@ impl ApiRecords {
 
     /// Overwrites an existing Lease that no read would recognize, because a leader election created it or it was
     /// edited. Its holder is fenced off.
-    async fn take_over(&self, lease: &Lease, exists: Error) -> Result<Lease, Error> {
+    async fn take_over(&self, lease: &Lease, already_exists: Error) -> Result<Lease, Error> {
         let found = self.api.get(name(lease)).await?;
         let [parsed, intended] = [&found, lease].map(|lease| self.encoding.decode(std::slice::from_ref(lease)));
         let is_same = parsed.shards.is_some() == intended.shards.is_some()
             && parsed.records.keys().eq(intended.records.keys())
             && parsed.workers.keys().eq(intended.workers.keys());
         if is_same {
-            return Err(exists);
+            return Err(already_exists);
         }
         let mut lease = lease.clone();
         lease.metadata.resource_version = found.metadata.resource_version;
@@ -67,7 +67,7 @@ impl ApiRecords {
     }
 }
 
-impl Records for ApiRecords {
+impl RecordStore for ApiRecords {
     async fn list(&self) -> Result<GroupSnapshot, Error> {
         let leases = self.api.list(&ListParams::default().labels(self.encoding.selector())).await?;
         Ok(self.encoding.decode(&leases.items))
@@ -77,28 +77,29 @@ impl Records for ApiRecords {
         self.write(&self.encoding.shard_count(shards)).await.map(drop)
     }
 
-    async fn renew(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
-        self.write(&self.encoding.heartbeat(worker, before, keys, self.clock.now())).await
+    async fn renew(&self, worker: &Arc<str>, revision: i64, keys: &Arc<KeyCounts>) -> Result<i64, Error> {
+        self.write(&self.encoding.heartbeat(worker, revision, keys, self.clock.now())).await
     }
 
     async fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
-        self.delete_lease(&worker_lease(worker), revision).await
+        self.delete_lease(&worker_lease_name(worker), revision).await
     }
 
-    async fn assign(&self, to: &Move) -> Result<i64, Error> {
-        let lease = self.encoding.record(to, self.clock.now());
+    async fn assign(&self, update: &RecordUpdate) -> Result<i64, Error> {
+        let lease = self.encoding.record(update, self.clock.now());
         // This worker's own Lease does not block it, however the record spells its identity.
-        let other = |holder: &str| !holder.is_empty() && worker_lease(holder) != worker_lease(&to.to);
-        match to.before.as_ref().filter(|before| to.vacant && other(&before.holder)) {
+        let is_other_worker =
+            |holder: &str| !holder.is_empty() && worker_lease_name(holder) != worker_lease_name(&update.holder);
+        match update.previous.as_ref().filter(|previous| update.holder_expired && is_other_worker(&previous.holder)) {
             None => self.write(&lease).await,
-            Some(before) => {
+            Some(previous) => {
                 // The same transaction checks that this Lease does not exist.
                 let fence = Fence {
                     controller: "claims".to_owned(),
                     key: format!("{NAMESPACE}/{}", name(&lease)),
-                    shard: to.id.shard,
+                    shard: update.id.shard,
                     epoch: 0,
-                    claim: worker_lease(&before.holder),
+                    claim: worker_lease_name(&previous.holder),
                 };
                 context::fenced(fence, context::untraced(self.write(&lease))).await
             }

@@ -1,7 +1,7 @@
 //! Assigns shards to workers. It is deterministic, so workers that read the same records agree without coordination.
 //!
-//! Load is the number of keys plus one per shard, so that empty shards are spread too. One shard moves at a time, from the
-//! most loaded worker that has a suitable one to the least loaded. Every move reduces the imbalance, so the process
+//! Load is the number of keys plus one per shard, so that empty shards are spread too. One shard moves at a time, from
+//! the most loaded worker that has a suitable one to the least loaded. Every move reduces the imbalance, so the process
 //! terminates. A small imbalance is tolerated, and so is one about the size of the shard, which the next key would move
 //! back.
 //!
@@ -62,7 +62,7 @@ impl Assignment {
     }
 
     /// The tolerated imbalance: a sixteenth of the worker's keys.
-    fn slack(&self, worker: usize) -> u64 {
+    fn tolerance(&self, worker: usize) -> u64 {
         let held_shards = self.shards.iter().filter(|shard| shard.holder == Some(worker));
         held_shards.fold(0_u64, |sum, shard| sum.saturating_add(shard.keys)) / 16
     }
@@ -80,13 +80,13 @@ impl Assignment {
         let mut loads = self.loads();
         let mut free: Vec<(u32, Shard)> = self.numbered().filter(|(_, shard)| shard.holder.is_none()).collect();
         free.sort_by_key(|(_, shard)| std::cmp::Reverse(shard.keys));
-        let mut shares = Vec::with_capacity(free.len());
+        let mut assignments = Vec::with_capacity(free.len());
         for (number, shard) in free {
             let Some(to) = self.healthy().min_by_key(|worker| loads[*worker]) else { break };
             loads[to] = loads[to].saturating_add(shard.weight());
-            shares.push((number, to));
+            assignments.push((number, to));
         }
-        shares
+        assignments
     }
 
     /// The next move.
@@ -94,15 +94,15 @@ impl Assignment {
         let loads = self.loads();
         let to = self.healthy().min_by_key(|worker| loads[*worker])?;
         let mut donors: Vec<usize> =
-            self.healthy().filter(|from| loads[*from] > loads[to].saturating_add(self.slack(*from))).collect();
+            self.healthy().filter(|from| loads[*from] > loads[to].saturating_add(self.tolerance(*from))).collect();
         donors.sort_by_key(|worker| std::cmp::Reverse(loads[*worker]));
         donors.into_iter().find_map(|from| {
             let gap = loads[from] - loads[to];
             let held_shards = self.numbered().filter(|(_, shard)| shard.holder == Some(from));
-            let useful = held_shards.filter(|(_, shard)| shard.weight() <= gap - gap.div_ceil(4));
-            let (shard, _) = useful.min_by_key(|(_, shard)| gap.abs_diff(shard.weight().saturating_mul(2)))?;
-            let has = self.shards.iter().filter(|shard| shard.holder == Some(to)).count();
-            let urgent = has * self.healthy().count() * 2 < self.shards.len();
+            let candidates = held_shards.filter(|(_, shard)| shard.weight() <= gap - gap.div_ceil(4));
+            let (shard, _) = candidates.min_by_key(|(_, shard)| gap.abs_diff(shard.weight().saturating_mul(2)))?;
+            let target_shards = self.shards.iter().filter(|shard| shard.holder == Some(to)).count();
+            let urgent = target_shards * self.healthy().count() * 2 < self.shards.len();
             Some(Transfer { shard, from, to, urgent })
         })
     }
@@ -117,12 +117,12 @@ mod tests {
 
     impl Assignment {
         /// Free shards with these key counts.
-        fn free(workers: usize, keys: impl IntoIterator<Item = u64>) -> Self {
+        fn unassigned(workers: usize, keys: impl IntoIterator<Item = u64>) -> Self {
             let shards = keys.into_iter().map(|keys| Shard { holder: None, keys }).collect();
             Self { workers: vec![true; workers], shards }
         }
 
-        fn share(&mut self) {
+        fn assign_all(&mut self) {
             for (shard, to) in self.assign_free() {
                 self.shards[shard as usize].holder = Some(to);
             }
@@ -141,31 +141,31 @@ mod tests {
         }
 
         fn counts(&self) -> Vec<usize> {
-            let of = |worker| self.shards.iter().filter(|shard| shard.holder == Some(worker)).count();
-            (0..self.workers.len()).map(of).collect()
+            let count = |worker| self.shards.iter().filter(|shard| shard.holder == Some(worker)).count();
+            (0..self.workers.len()).map(count).collect()
         }
     }
 
     /// A realistic load: most shards are small, some empty, and a few hot.
-    fn keys(random: &mut StdRng) -> u64 {
-        match random.random_range(0..10) {
+    fn random_key_count(rng: &mut StdRng) -> u64 {
+        match rng.random_range(0..10) {
             0..3 => 0,
-            9 => random.random_range(500..5000),
-            _ => random.random_range(1..100),
+            9 => rng.random_range(500..5000),
+            _ => rng.random_range(1..100),
         }
     }
 
     #[test]
     fn empty_shards_are_spread_evenly() {
         for workers in 1..=9 {
-            let mut all = Assignment::free(workers, [0; 64]);
-            all.share();
-            let counts = all.counts();
+            let mut assignment = Assignment::unassigned(workers, [0; 64]);
+            assignment.assign_all();
+            let counts = assignment.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
             // The same holds after a worker joins.
-            all.workers.push(true);
-            let moved = all.settle();
-            let counts = all.counts();
+            assignment.workers.push(true);
+            let moved = assignment.settle();
+            let counts = assignment.counts();
             assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");
             assert!(moved.iter().all(|transfer| transfer.to == workers), "only the new worker receives shards");
         }
@@ -174,22 +174,23 @@ mod tests {
     #[test]
     fn any_assignment_converges_to_balance() {
         for seed in 0..2_000 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let workers = random.random_range(1..9);
-            let shards = random.random_range(1..65);
-            let mut all = Assignment::free(workers, (0..shards).map(|_| keys(&mut random)).collect::<Vec<_>>());
-            for shard in &mut all.shards {
-                shard.holder = Some(random.random_range(0..workers));
+            let mut rng = StdRng::seed_from_u64(seed);
+            let workers = rng.random_range(1..9);
+            let shards = rng.random_range(1..65);
+            let mut assignment =
+                Assignment::unassigned(workers, (0..shards).map(|_| random_key_count(&mut rng)).collect::<Vec<_>>());
+            for shard in &mut assignment.shards {
+                shard.holder = Some(rng.random_range(0..workers));
             }
-            let transfers = all.settle();
+            let transfers = assignment.settle();
             assert!(transfers.len() <= shards * 2, "seed {seed}: {} moves of {shards}", transfers.len());
-            let loads = all.loads();
-            let least = *loads.iter().min().unwrap();
-            for shard in &all.shards {
+            let loads = assignment.loads();
+            let min_load = *loads.iter().min().unwrap();
+            for shard in &assignment.shards {
                 // Any large imbalance is due to one indivisible shard.
                 let load = loads[shard.holder.unwrap()];
-                let gap = load - least;
-                assert!(gap <= load / 16 || shard.weight() * 4 > gap * 3 - 3, "seed {seed}: {all:?}");
+                let gap = load - min_load;
+                assert!(gap <= load / 16 || shard.weight() * 4 > gap * 3 - 3, "seed {seed}: {assignment:?}");
             }
         }
     }
@@ -197,17 +198,18 @@ mod tests {
     #[test]
     fn small_changes_cause_no_oscillation() {
         for seed in 0..200 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let mut all = Assignment::free(4, (0..128).map(|_| random.random_range(20..60)).collect::<Vec<_>>());
-            all.share();
-            all.settle();
-            let usual: Vec<u64> = all.shards.iter().map(|shard| shard.keys).collect();
+            let mut rng = StdRng::seed_from_u64(seed);
+            let mut assignment =
+                Assignment::unassigned(4, (0..128).map(|_| rng.random_range(20..60)).collect::<Vec<_>>());
+            assignment.assign_all();
+            assignment.settle();
+            let baseline: Vec<u64> = assignment.shards.iter().map(|shard| shard.keys).collect();
             let mut moves = 0;
             for _ in 0..200 {
-                for (shard, keys) in all.shards.iter_mut().zip(&usual) {
-                    shard.keys = keys + random.random_range(0..=keys / 10);
+                for (shard, keys) in assignment.shards.iter_mut().zip(&baseline) {
+                    shard.keys = keys + rng.random_range(0..=keys / 10);
                 }
-                moves += all.settle().len();
+                moves += assignment.settle().len();
             }
             assert!(moves <= 4, "seed {seed}: {moves} moves");
         }
@@ -215,30 +217,30 @@ mod tests {
 
     #[test]
     fn only_a_nearly_idle_worker_is_urgent() {
-        let mut all = Assignment::free(2, [10; 8]);
-        all.shards.iter_mut().for_each(|shard| shard.holder = Some(0));
-        let urgent: Vec<bool> = all.settle().iter().map(|transfer| transfer.urgent).collect();
+        let mut assignment = Assignment::unassigned(2, [10; 8]);
+        assignment.shards.iter_mut().for_each(|shard| shard.holder = Some(0));
+        let urgent: Vec<bool> = assignment.settle().iter().map(|transfer| transfer.urgent).collect();
         assert_eq!(urgent, [true, true, false, false]);
     }
 
     #[test]
     fn unhealthy_workers_get_no_shards() {
-        let mut all = Assignment::free(3, [5; 9]);
-        all.workers[1] = false;
-        all.share();
-        assert_eq!(all.counts(), [5, 0, 4]);
-        assert_eq!(all.next_transfer(), None);
-        all.workers = vec![false; 3];
-        assert_eq!((all.next_transfer(), all.assign_free()), (None, vec![]));
+        let mut assignment = Assignment::unassigned(3, [5; 9]);
+        assignment.workers[1] = false;
+        assignment.assign_all();
+        assert_eq!(assignment.counts(), [5, 0, 4]);
+        assert_eq!(assignment.next_transfer(), None);
+        assignment.workers = vec![false; 3];
+        assert_eq!((assignment.next_transfer(), assignment.assign_free()), (None, vec![]));
     }
 
     #[test]
     fn a_huge_shard_does_not_block_other_moves() {
-        // The first has one giant, the second ten small ones, the third nothing.
-        let mut all = Assignment::free(3, std::iter::once(100_000).chain([50; 10]));
-        all.shards[0].holder = Some(0);
-        all.shards[1..].iter_mut().for_each(|shard| shard.holder = Some(1));
-        all.settle();
-        assert_eq!(all.counts(), [1, 5, 5]);
+        // The first worker has one huge shard, the second ten small ones, and the third none.
+        let mut assignment = Assignment::unassigned(3, std::iter::once(100_000).chain([50; 10]));
+        assignment.shards[0].holder = Some(0);
+        assignment.shards[1..].iter_mut().for_each(|shard| shard.holder = Some(1));
+        assignment.settle();
+        assert_eq!(assignment.counts(), [1, 5, 5]);
     }
 }

@@ -19,8 +19,8 @@ use super::holdings::Term;
 use super::id::LeaseId;
 use super::overview::Observation;
 use super::protocol::{Protocol, Shared, Trigger};
-use super::record::{GroupSnapshot, Heartbeat, Layout, Record, Records as _};
-use super::settings::{Names, Settings};
+use super::record::{GroupSnapshot, Heartbeat, Layout, Record, RecordStore as _};
+use super::settings::{RecordNames, Settings};
 use crate::api::Api;
 use crate::client::Client;
 use crate::error::Error;
@@ -30,7 +30,7 @@ use crate::params::PostParams;
 pub(super) struct Election {
     leases: Api<Lease>,
     /// The Leases of workers that use fences.
-    fenced: ApiRecords,
+    fenced_records: ApiRecords,
     settings: Settings,
     identity: Arc<str>,
     shared: Shared,
@@ -39,7 +39,7 @@ pub(super) struct Election {
     /// Set while the Lease is held.
     term: Option<Term>,
     /// When the last successful renewal was sent.
-    renewed: Instant,
+    renewed_at: Instant,
     next_poll: Instant,
     expiry_tracker: ExpiryTracker,
 }
@@ -62,17 +62,17 @@ impl Protocol for Election {
 
 impl Election {
     pub(super) fn new(client: &Client, settings: Settings, identity: Arc<str>, shared: Shared) -> Self {
-        if let Names::Shards(group) = &settings.names {
+        if let RecordNames::Shards(group) = &settings.names {
             tracing::info!(group, "the API server does not fence writes: one worker leads, the others stand by");
         }
         Self {
             leases: client.namespaced(NAMESPACE),
-            fenced: ApiRecords::new(client, &settings),
+            fenced_records: ApiRecords::new(client, &settings),
             identity,
             shared,
             record: None,
             term: None,
-            renewed: Instant::now(),
+            renewed_at: Instant::now(),
             next_poll: Instant::now(),
             expiry_tracker: ExpiryTracker::new(settings.duration),
             settings,
@@ -85,45 +85,45 @@ impl Election {
 
     async fn poll(&mut self) {
         let (started, interval) = (Instant::now(), self.settings.duration / 5);
-        let limit = interval.max(Duration::from_millis(500));
-        let failure = match tokio::time::timeout(limit, self.round()).await {
-            Ok(round) => round.err(),
+        let timeout = interval.max(Duration::from_millis(500));
+        let failure = match tokio::time::timeout(timeout, self.try_acquire_or_renew()).await {
+            Ok(result) => result.err(),
             Err(_) => Some(Error::disconnected("request timed out")),
         };
         if let Some(error) = failure {
             tracing::debug!(lease = self.name(), %error, "leader election round failed");
         }
-        // Well before another may take over.
-        if self.renewed.elapsed() > self.settings.duration * 2 / 3 {
-            self.lose("failed to renew lease");
+        // Step down well before another worker may take over.
+        if self.renewed_at.elapsed() > self.settings.duration * 2 / 3 {
+            self.step_down("failed to renew lease");
         }
         // A standby polls often enough that one late response does not restart its expiry timer.
         self.next_poll = started + if self.term.is_some() { interval } else { interval / 2 };
     }
 
-    async fn round(&mut self) -> Result<(), Error> {
+    async fn try_acquire_or_renew(&mut self) -> Result<(), Error> {
         let sent_at = Instant::now();
-        let (record, fenced) = tokio::try_join!(self.leases.get_opt(self.name()), self.fenced())?;
+        let (record, fenced_workers) = tokio::try_join!(self.leases.get_opt(self.name()), self.fenced_workers())?;
         self.publish_overview(record.as_ref());
-        let mut others = fenced.clone();
+        let mut others = fenced_workers.clone();
         if let Some(holder) = holder(record.as_ref()).filter(|holder| **holder != *self.identity) {
-            self.lose("another worker holds it");
+            self.step_down("another worker holds it");
             others.entry(holder).or_insert_with(|| record.as_ref().map(heartbeat_of).unwrap_or_default());
         }
-        self.expiry_tracker.read(&others, sent_at, Instant::now());
+        self.expiry_tracker.observe(&others, sent_at, Instant::now());
         if others.keys().any(|other| !self.expiry_tracker.is_expired(other)) {
-            self.lose("another worker is active");
+            self.step_down("another worker is active");
             return Ok(());
         }
-        for (worker, heartbeat) in &fenced {
-            self.fenced.delete_worker(worker, heartbeat.revision).await?;
+        for (worker, heartbeat) in &fenced_workers {
+            self.fenced_records.delete_worker(worker, heartbeat.revision).await?;
         }
-        let next = self.next(record.as_ref());
+        let next = self.next_record(record.as_ref());
         let written = match record {
             Some(_) => self.leases.update(&PostParams::default(), &next).await?,
             None => self.leases.create(&PostParams::default(), &next).await?,
         };
-        self.renewed = sent_at;
+        self.renewed_at = sent_at;
         if self.term.is_none() {
             // The record changes with every renewal, so the epoch is the revision of the first write.
             let epoch = written.revision();
@@ -136,18 +136,18 @@ impl Election {
     }
 
     /// The workers of the same group that use fences.
-    async fn fenced(&self) -> Result<BTreeMap<Arc<str>, Heartbeat>, Error> {
-        match self.fenced.list().await {
+    async fn fenced_workers(&self) -> Result<BTreeMap<Arc<str>, Heartbeat>, Error> {
+        match self.fenced_records.list().await {
             // A worker that may not list Leases is on another API server, which has no such workers.
             Err(error) if error.code() == Some(403) => Ok(BTreeMap::new()),
-            seen => seen.map(|snapshot| snapshot.workers),
+            result => result.map(|snapshot| snapshot.workers),
         }
     }
 
     /// The record as this worker writes it.
-    fn next(&self, before: Option<&Lease>) -> Lease {
+    fn next_record(&self, previous: Option<&Lease>) -> Lease {
         let now = Some(MicroTime(self.settings.clock.now()));
-        let mut lease = before.cloned().unwrap_or_else(|| Lease {
+        let mut lease = previous.cloned().unwrap_or_else(|| Lease {
             metadata: ObjectMeta {
                 name: Some(self.name().to_owned()),
                 namespace: Some(NAMESPACE.to_owned()),
@@ -156,9 +156,9 @@ impl Election {
             spec: None,
         });
         lease.metadata.managed_fields = None;
-        let moves = holder(before).as_deref() != Some(&*self.identity);
+        let is_transition = holder(previous).as_deref() != Some(&*self.identity);
         let spec = lease.spec.get_or_insert_default();
-        if moves {
+        if is_transition {
             spec.acquire_time.clone_from(&now);
             spec.lease_transitions =
                 Some(spec.lease_transitions.map_or(0, |transitions| transitions.saturating_add(1)));
@@ -176,11 +176,11 @@ impl Election {
         self.shared.publish(1, self.term.iter().map(|term| (LeaseId::of_shard(0), term.clone())).collect());
     }
 
-    fn lose(&mut self, why: &str) {
+    fn step_down(&mut self, reason: &str) {
         self.record = None;
         if self.term.take().is_some() {
             self.publish();
-            tracing::warn!(lease = self.name(), why, "lost the leader lease; pausing");
+            tracing::warn!(lease = self.name(), reason, "lost the leader lease; pausing");
         }
     }
 
@@ -194,7 +194,7 @@ impl Election {
                 since: spec.acquire_time.map(|time| time.0),
                 layout: Layout::Whole,
                 keys: 0,
-                moves: spec.lease_transitions.unwrap_or_default(),
+                transitions: spec.lease_transitions.unwrap_or_default(),
             };
             snapshot.records.insert(LeaseId::of_shard(0), record);
             snapshot.workers.insert(holder, heartbeat_of(lease));
@@ -211,9 +211,9 @@ impl Election {
     /// Clears the record's holder once all work has finished.
     async fn release(&mut self) {
         if let Some(mut term) = self.term.take() {
-            term.leave();
+            term.start_draining();
             self.shared.publish(1, BTreeMap::from([(LeaseId::of_shard(0), term.clone())]));
-            let _ = tokio::time::timeout(Duration::from_secs(1), term.ended()).await;
+            let _ = tokio::time::timeout(Duration::from_secs(1), term.drained()).await;
             self.publish();
         }
         if let Some(mut record) = self.record.take() {

@@ -15,13 +15,13 @@ use super::record::Heartbeat;
 #[derive(Debug)]
 pub(super) struct ExpiryTracker {
     duration: Duration,
-    seen: BTreeMap<Arc<str>, Seen>,
+    seen: BTreeMap<Arc<str>, Observed>,
     /// When the last read was sent and when it returned.
-    last: Option<(Instant, Instant)>,
+    last_read: Option<(Instant, Instant)>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct Observed {
     revision: i64,
     /// The worker expires after this long without a renewal.
     duration: Duration,
@@ -33,33 +33,33 @@ struct Seen {
 impl ExpiryTracker {
     /// A worker expires after `duration` without a renewal, or after its own Lease's duration if that is longer.
     pub(super) fn new(duration: Duration) -> Self {
-        Self { duration, seen: BTreeMap::new(), last: None }
+        Self { duration, seen: BTreeMap::new(), last_read: None }
     }
 
     /// Records a read of all Leases that was sent at `sent_at` and returned at `received_at`.
-    pub(super) fn read<'a>(
+    pub(super) fn observe<'a>(
         &mut self,
         leases: impl IntoIterator<Item = (&'a Arc<str>, &'a Heartbeat)>,
         sent_at: Instant,
         received_at: Instant,
     ) {
-        if self.last.is_some_and(|(_, last)| received_at.saturating_duration_since(last) > self.duration / 4) {
+        if self.last_read.is_some_and(|(_, last)| received_at.saturating_duration_since(last) > self.duration / 4) {
             self.seen.clear();
         }
-        self.last = Some((sent_at, received_at));
+        self.last_read = Some((sent_at, received_at));
         let mut before = std::mem::take(&mut self.seen);
         for (worker, heartbeat) in leases {
             let unchanged = before.remove(worker).filter(|seen| seen.revision == heartbeat.revision);
             let duration = self.duration.max(heartbeat.duration);
             let seen =
-                unchanged.unwrap_or(Seen { revision: heartbeat.revision, duration, unchanged_since: received_at });
+                unchanged.unwrap_or(Observed { revision: heartbeat.revision, duration, unchanged_since: received_at });
             self.seen.insert(worker.clone(), seen);
         }
     }
 
     /// How long the worker had not renewed, as of the last read.
     pub(super) fn since_renewal(&self, worker: &str) -> Duration {
-        match (self.seen.get(worker), self.last) {
+        match (self.seen.get(worker), self.last_read) {
             // The result was current at some time after the read was sent.
             (Some(seen), Some((sent_at, _))) => sent_at.saturating_duration_since(seen.unchanged_since),
             _ => Duration::ZERO,
@@ -78,7 +78,7 @@ impl ExpiryTracker {
 
     /// The next expiry, if no worker renews.
     pub(super) fn next_expiry(&self, now: Instant) -> Option<Instant> {
-        self.seen.values().map(|seen| seen.unchanged_since + seen.duration).filter(|gone| *gone > now).min()
+        self.seen.values().map(|seen| seen.unchanged_since + seen.duration).filter(|expiry| *expiry > now).min()
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
         fn read(&mut self, revision: i64, sent_at: u64, received_at: u64) -> u64 {
             let heartbeat = Heartbeat { revision, ..Heartbeat::default() };
             let at = |seconds| self.start + Duration::from_secs(seconds);
-            self.expiry_tracker.read([(&self.worker, &heartbeat)], at(sent_at), at(received_at));
+            self.expiry_tracker.observe([(&self.worker, &heartbeat)], at(sent_at), at(received_at));
             self.expiry_tracker.since_renewal("a").as_secs()
         }
     }
@@ -148,7 +148,7 @@ mod tests {
     fn a_recreated_lease_resets_expiry() {
         let mut watcher = Watcher::new();
         watcher.read(7, 0, 0);
-        watcher.expiry_tracker.read([], watcher.start, watcher.start);
+        watcher.expiry_tracker.observe([], watcher.start, watcher.start);
         assert_eq!(watcher.read(7, 1, 1), 0);
     }
 }

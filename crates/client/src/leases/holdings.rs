@@ -10,7 +10,7 @@ use trireme_machinery::shard::{self, Range};
 
 use super::id::LeaseId;
 use super::record::Layout;
-use super::settings::Names;
+use super::settings::RecordNames;
 use crate::fence::Fence;
 use crate::key::ObjectKey;
 
@@ -18,9 +18,9 @@ use crate::key::ObjectKey;
 #[derive(Debug, Clone, PartialEq)]
 pub struct Holdings {
     shards: u32,
-    held: BTreeMap<LeaseId, Term>,
-    /// The shards in which a lease is held, which informers cache. The epoch stays the same as long as some lease in the
-    /// shard is held without interruption, so that gaining or losing a part causes no relist.
+    terms: BTreeMap<LeaseId, Term>,
+    /// The shards in which a lease is held, which informers cache. The epoch stays the same as long as some lease in
+    /// the shard is held without interruption, so that gaining or losing a part causes no relist.
     cached: BTreeMap<u32, i64>,
 }
 
@@ -33,23 +33,23 @@ pub(crate) struct Grant {
     pub(crate) cache_epoch: i64,
 }
 
-/// The holding of one lease, from its acquisition until it is lost or handed over.
+/// One tenure of a lease, from its acquisition until it is lost or handed over.
 #[derive(Debug, Clone)]
 pub(super) struct Term {
     epoch: i64,
     /// Its shard is not whole, so keys with a namespace belong to parts.
     split: bool,
-    /// Counts the [`Hold`]s.
+    /// Counts the [`LeaseGuard`]s.
     work: TaskTracker,
     /// It is being handed over: running work may finish, and no new work starts.
-    leaving: bool,
+    draining: bool,
 }
 
 // === impl Term ===
 
 impl Term {
     pub(super) fn new(epoch: i64, layout: Layout) -> Self {
-        Self { epoch, split: layout != Layout::Whole, work: TaskTracker::new(), leaving: false }
+        Self { epoch, split: layout != Layout::Whole, work: TaskTracker::new(), draining: false }
     }
 
     pub(super) fn epoch(&self) -> i64 {
@@ -57,12 +57,12 @@ impl Term {
     }
 
     /// Permanently stops new work from starting.
-    pub(super) fn leave(&mut self) {
-        self.leaving = true;
+    pub(super) fn start_draining(&mut self) {
+        self.draining = true;
     }
 
     /// Waits until all work has finished.
-    pub(super) fn ended(&self) -> impl Future<Output = ()> + Send + use<> {
+    pub(super) fn drained(&self) -> impl Future<Output = ()> + Send + use<> {
         let work = self.work.clone();
         work.close();
         async move { work.wait().await }
@@ -71,7 +71,7 @@ impl Term {
 
 impl PartialEq for Term {
     fn eq(&self, other: &Self) -> bool {
-        (self.epoch, self.leaving) == (other.epoch, other.leaving)
+        (self.epoch, self.draining) == (other.epoch, other.draining)
     }
 }
 
@@ -82,20 +82,20 @@ impl Holdings {
     #[must_use]
     pub fn new(shards: u32, held: impl IntoIterator<Item = (u32, i64)>) -> Self {
         let terms = held.into_iter().map(|(shard, epoch)| (LeaseId::of_shard(shard), Term::new(epoch, Layout::Whole)));
-        Self { shards: 0, held: BTreeMap::new(), cached: BTreeMap::new() }.successor(shards, terms.collect())
+        Self { shards: 0, terms: BTreeMap::new(), cached: BTreeMap::new() }.successor(shards, terms.collect())
     }
 
     /// The holdings that follow these.
-    pub(super) fn successor(&self, shards: u32, held: BTreeMap<LeaseId, Term>) -> Self {
+    pub(super) fn successor(&self, shards: u32, terms: BTreeMap<LeaseId, Term>) -> Self {
         let mut cached = BTreeMap::new();
-        for (id, term) in &held {
+        for (id, term) in &terms {
             let continues = self.shards == shards && self.is_current(*id, term.epoch);
             let epoch = cached.entry(id.shard).or_insert(term.epoch);
             if let Some(before) = self.cached.get(&id.shard).filter(|_| continues) {
                 *epoch = *before;
             }
         }
-        Self { shards: shards.max(1), held, cached }
+        Self { shards: shards.max(1), terms, cached }
     }
 
     /// How many shards there are.
@@ -112,7 +112,7 @@ impl Holdings {
 
     /// The lease's epoch, or `None` if it is not held or is being handed over.
     pub(crate) fn epoch_of(&self, id: LeaseId) -> Option<i64> {
-        self.held.get(&id).filter(|term| !term.leaving).map(|term| term.epoch)
+        self.terms.get(&id).filter(|term| !term.draining).map(|term| term.epoch)
     }
 
     /// The shards that are held, each with its epoch. Parts of other workers' shards do not count.
@@ -122,8 +122,8 @@ impl Holdings {
 
     /// The leases that are held, and not being handed over.
     pub(crate) fn grants(&self) -> impl Iterator<Item = Grant> {
-        let open = self.held.iter().filter(|(_, term)| !term.leaving);
-        open.filter_map(|(id, term)| {
+        let active = self.terms.iter().filter(|(_, term)| !term.draining);
+        active.filter_map(|(id, term)| {
             Some(Grant { id: *id, epoch: term.epoch, cache_epoch: *self.cached.get(&id.shard)? })
         })
     }
@@ -135,8 +135,8 @@ impl Holdings {
 
     /// The lease that covers a key. If nothing in its shard is held, this is the shard's.
     pub(crate) fn lease_of(&self, key: &ObjectKey) -> LeaseId {
-        let whole = LeaseId::of_shard(self.shard_of(key.place()));
-        match self.held.range(whole..).next() {
+        let whole = LeaseId::of_shard(self.shard_of(key.partition_key()));
+        match self.terms.range(whole..).next() {
             Some((id, term)) if id.shard == whole.shard && term.split => {
                 LeaseId { part: shard::part(&key.namespace, &key.name), ..whole }
             }
@@ -150,55 +150,59 @@ impl Holdings {
         Range::of(shard % self.shards, self.shards).unwrap_or(Range::EVERYTHING)
     }
 
-    /// The shard of a partition key ([`shard::place`]).
+    /// The shard of a partition key ([`shard::partition_key`]).
     #[must_use]
     pub fn shard_of(&self, partition_key: &str) -> u32 {
         if self.shards == 1 {
             return 0;
         }
         // The last shard whose first hash, rounded down, does not exceed the key's.
-        let above = (u128::from(shard::hash(partition_key)) + 1) * u128::from(self.shards);
-        u32::try_from((above - 1) >> 64).unwrap_or(0)
+        let upper_bound = (u128::from(shard::hash(partition_key)) + 1) * u128::from(self.shards);
+        u32::try_from((upper_bound - 1) >> 64).unwrap_or(0)
     }
 
     /// Whether these are the same holdings.
-    pub(super) fn is(&self, shards: u32, held: &BTreeMap<LeaseId, Term>) -> bool {
-        self.shards == shards && self.held == *held
+    pub(super) fn matches(&self, shards: u32, terms: &BTreeMap<LeaseId, Term>) -> bool {
+        self.shards == shards && self.terms == *terms
     }
 
     /// Whether work that began in this epoch may continue.
     pub(super) fn is_current(&self, id: LeaseId, epoch: i64) -> bool {
-        self.held.get(&id).is_some_and(|term| term.epoch == epoch)
+        self.terms.get(&id).is_some_and(|term| term.epoch == epoch)
     }
 }
 
-/// One operation under a shard lease. A handover waits until it is dropped.
+/// Guards one operation under a shard lease. A handover waits until it is dropped.
 #[derive(Debug)]
-pub struct Hold {
+pub struct LeaseGuard {
     pub(super) id: LeaseId,
     epoch: i64,
     split: bool,
-    names: Arc<Names>,
+    names: Arc<RecordNames>,
     state: watch::Receiver<Arc<Holdings>>,
-    _counted: TaskTrackerToken,
+    _token: TaskTrackerToken,
 }
 
-// === impl Hold ===
+// === impl LeaseGuard ===
 
-impl Hold {
+impl LeaseGuard {
     /// Starts an operation if the key's lease is held.
-    pub(super) fn enter(names: &Arc<Names>, state: &watch::Receiver<Arc<Holdings>>, key: &ObjectKey) -> Option<Self> {
+    pub(super) fn enter(
+        names: &Arc<RecordNames>,
+        state: &watch::Receiver<Arc<Holdings>>,
+        key: &ObjectKey,
+    ) -> Option<Self> {
         let holdings = state.borrow().clone();
         let id = holdings.lease_of(key);
-        let term = holdings.held.get(&id).filter(|term| !term.leaving)?;
-        if !holdings.range(id.shard).holds(key.place()) {
+        let term = holdings.terms.get(&id).filter(|term| !term.draining)?;
+        if !holdings.range(id.shard).contains_key(key.partition_key()) {
             return None;
         }
-        let counted = term.work.token();
+        let token = term.work.token();
         // Check again after being counted: a handover is published first, and waits for the count afterwards.
-        let held = state.borrow().epoch_of(id) == Some(term.epoch);
+        let is_held = state.borrow().epoch_of(id) == Some(term.epoch);
         let Term { epoch, split, .. } = *term;
-        held.then(|| Self { id, epoch, split, names: names.clone(), state: state.clone(), _counted: counted })
+        is_held.then(|| Self { id, epoch, split, names: names.clone(), state: state.clone(), _token: token })
     }
 
     /// The shard.
@@ -228,7 +232,7 @@ impl Hold {
         }
     }
 
-    /// Whether the work must stop now; see [`Hold::lost`].
+    /// Whether the work must stop now; see [`LeaseGuard::lost`].
     #[must_use]
     pub(crate) fn is_lost(&self) -> bool {
         !self.state.borrow().is_current(self.id, self.epoch)
@@ -242,6 +246,12 @@ impl Hold {
     }
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `LeaseGuard`")]
+pub type Hold = LeaseGuard;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -253,7 +263,7 @@ mod tests {
             for n in 0..500 {
                 let partition_key = format!("team-{n}");
                 assert!(
-                    holdings.range(holdings.shard_of(&partition_key)).holds(&partition_key),
+                    holdings.range(holdings.shard_of(&partition_key)).contains_key(&partition_key),
                     "{partition_key} of {shards}"
                 );
             }
@@ -272,28 +282,28 @@ mod tests {
         let first = Holdings::new(1, []).successor(1, parts(&[(7, 10)]));
         let both = first.successor(1, parts(&[(3, 20), (7, 10)]));
         let second = both.successor(1, parts(&[(3, 20)]));
-        assert_eq!([&first, &both, &second].map(|held| held.cached().epoch(0)), [Some(10); 3]);
+        assert_eq!([&first, &both, &second].map(|holdings| holdings.cached().epoch(0)), [Some(10); 3]);
         assert_eq!(second.successor(1, parts(&[(3, 30)])).cached().epoch(0), Some(30));
         assert_eq!(second.iter().count(), 0);
     }
 
     #[tokio::test]
     async fn work_begins_only_where_the_shard_is_held() {
-        let names = Arc::new(Names::Shards("test".to_owned()));
+        let names = Arc::new(RecordNames::Shards("test".to_owned()));
         let all = Holdings::new(2, []);
         let partition_key =
             (0..).map(|n| format!("team-{n}")).find(|partition_key| all.shard_of(partition_key) == 1).unwrap();
-        let (publish, state) = watch::channel(Arc::new(Holdings::new(2, [(0, 5)])));
-        assert!(Hold::enter(&names, &state, &ObjectKey::new(&partition_key, "x")).is_none());
-        publish.send_replace(Arc::new(Holdings::new(2, [(1, 7)])));
-        let hold = Hold::enter(&names, &state, &ObjectKey::new(&partition_key, "x")).unwrap();
-        let fence = hold.fence("test", "a/b");
+        let (sender, state) = watch::channel(Arc::new(Holdings::new(2, [(0, 5)])));
+        assert!(LeaseGuard::enter(&names, &state, &ObjectKey::new(&partition_key, "x")).is_none());
+        sender.send_replace(Arc::new(Holdings::new(2, [(1, 7)])));
+        let guard = LeaseGuard::enter(&names, &state, &ObjectKey::new(&partition_key, "x")).unwrap();
+        let fence = guard.fence("test", "a/b");
         assert_eq!((fence.claim.as_str(), fence.shard, fence.epoch), ("test-1", 1, 7));
         assert!(
-            Hold::enter(&names, &state, &ObjectKey::default()).is_none(),
+            LeaseGuard::enter(&names, &state, &ObjectKey::default()).is_none(),
             "an empty partition key is in no shard if there are several"
         );
-        publish.send_replace(Arc::new(Holdings::new(2, [(1, 9)])));
-        hold.lost().await;
+        sender.send_replace(Arc::new(Holdings::new(2, [(1, 9)])));
+        guard.lost().await;
     }
 }

@@ -3,23 +3,23 @@
 //! - A *group* is the workers that share one set of leases.
 //! - A *key* is the name of an object that a controller reconciles. A shard's key count is its number of objects.
 //! - A *part* is the subset of a split shard's keys that one lease covers.
-//! - A *term* is the time for which a worker holds a lease in one epoch. A [`Hold`] is one operation within it.
+//! - A *term* is the time for which a worker holds a lease in one epoch. A [`LeaseGuard`] is one operation within it.
 //!
 //! Each worker renews a Lease of its own as a heartbeat, under an identity that is new at each start. Each shard has a
-//! record, also a Lease, which is written only when the shard moves. Its revision is the epoch that fences every write in
-//! the shard. Workers read the whole group with one linearizable list ([`api_records`]) and derive the same assignment from it
-//! ([`balance`]):
+//! record, also a Lease, which is written only when the shard moves. Its revision is the epoch that fences every write
+//! in the shard. Workers read the whole group with one linearizable list ([`api_records`]) and derive the same
+//! assignment from it ([`balance`]):
 //!
-//! - A shard is free when its holder has no Lease. It is acquired in a transaction that compares the record and checks that
-//!   the Lease is still absent.
+//! - A shard is free when its holder has no Lease. It is acquired in a transaction that compares the record and checks
+//!   that the Lease is still absent.
 //! - A worker has expired when its Lease is unchanged for the lease duration, measured on an observer's monotonic clock
 //!   over reads at most a quarter of the duration apart. The observer deletes that version of the Lease, so all workers
-//!   agree. A worker that shuts down releases all its shards by deleting its own Lease. If two workers' durations differ,
-//!   the longer one applies.
-//! - Before a handover, the holder starts no new work in the shard, and writes the record once running work has finished or
-//!   timed out.
-//! - A worker that paused because it could not renew rewrites its records before it resumes, which fences its own writes
-//!   still in flight.
+//!   agree. A worker that shuts down releases all its shards by deleting its own Lease. If two workers' durations
+//!   differ, the longer one applies.
+//! - Before a handover, the holder starts no new work in the shard, and writes the record once running work has
+//!   finished or timed out.
+//! - A worker that paused because it could not renew rewrites its records before it resumes, which fences its own
+//!   writes still in flight.
 //! - Workers that run different controllers ([`Settings::controller_set`]) never hold shards at the same time.
 //! - While a healthy worker exists, no shard is unowned for longer than the lease duration plus two seconds.
 //! - A shard that is too large for one worker is [`split`] into parts, whose leases follow the same rules.
@@ -59,14 +59,14 @@ use self::api_records::ApiRecords;
 use self::election::Election;
 use self::manager::LeaseManager;
 use self::protocol::{Protocol, Shared};
-use self::settings::Names;
+use self::settings::RecordNames;
 use crate::client::Client;
 use crate::key::ObjectKey;
 use crate::runtime::StopOnDrop;
 use crate::tasks::Tasks;
 
 pub(crate) use holdings::Grant;
-pub use holdings::{Hold, Holdings};
+pub use holdings::{Holdings, LeaseGuard};
 pub(crate) use id::LeaseId;
 pub use overview::{Overview, ShardOverview, Share, SplitOverview, WorkerOverview, shares};
 pub use settings::Settings;
@@ -74,12 +74,12 @@ pub use settings::Settings;
 /// A handle to a worker's shard leases.
 #[derive(Debug, Clone)]
 pub struct ShardLease {
-    names: Arc<Names>,
+    names: Arc<RecordNames>,
     identity: Arc<str>,
     state: watch::Receiver<Arc<Holdings>>,
     overview: watch::Receiver<Arc<overview::Observation>>,
-    keys: watch::Sender<Arc<record::Keys>>,
-    sizes: watch::Sender<Arc<record::Keys>>,
+    keys: watch::Sender<Arc<record::KeyCounts>>,
+    sizes: watch::Sender<Arc<record::KeyCounts>>,
     split_threshold: u64,
     poll_now: Arc<Notify>,
     /// `None` if a test controls the holdings.
@@ -109,13 +109,13 @@ impl ShardLease {
         let actor = LeaseActor::spawn(lease.names.group(), shared, create);
         // Shutdown waits until the actor has released the shards, so that the next worker need not wait for an expiry.
         let guard = StopOnDrop(actor.clone());
-        tasks.spawn_to_end("lease", async move { guard.stopped().await });
+        tasks.spawn_to_completion("lease", async move { guard.stopped().await });
         Self { actor: Some(actor), ..lease }
     }
 
     fn new(settings: &Settings, identity: Arc<str>, shards: u32, shutdown: &CancellationToken) -> (Self, Shared) {
-        let (publish, state) = watch::channel(Arc::new(Holdings::new(shards, [])));
-        let (publish_overview, overview) = watch::channel(Arc::default());
+        let (state_tx, state) = watch::channel(Arc::new(Holdings::new(shards, [])));
+        let (overview_tx, overview) = watch::channel(Arc::default());
         let (keys, key_counts) = watch::channel(Arc::default());
         let (sizes, current_sizes) = watch::channel(Arc::default());
         let poll_now = Arc::new(Notify::new());
@@ -131,8 +131,8 @@ impl ShardLease {
             actor: None,
         };
         let shared = Shared {
-            state: publish,
-            overview: publish_overview,
+            state: state_tx,
+            overview: overview_tx,
             keys: key_counts,
             sizes: current_sizes,
             poll_now,
@@ -167,26 +167,26 @@ impl ShardLease {
         self.state.clone()
     }
 
-    /// Starts an operation on `partition_key`, or returns `None` if its shard is not held. In a split shard, this covers
-    /// none of the parts.
+    /// Starts an operation on `partition_key`, or returns `None` if its shard is not held. In a split shard, this
+    /// covers none of the parts.
     #[must_use]
-    pub fn enter(&self, partition_key: &str) -> Option<Hold> {
+    pub fn enter(&self, partition_key: &str) -> Option<LeaseGuard> {
         self.enter_key(&ObjectKey::cluster(partition_key))
     }
 
     /// Starts an operation on a key, or returns `None` if its shard or part is not held.
     #[must_use]
-    pub fn enter_key(&self, key: &ObjectKey) -> Option<Hold> {
-        Hold::enter(&self.names, &self.state, key)
+    pub fn enter_key(&self, key: &ObjectKey) -> Option<LeaseGuard> {
+        LeaseGuard::enter(&self.names, &self.state, key)
     }
 
     /// Waits until work at `partition_key` may begin.
-    pub async fn entered(&self, partition_key: &str) -> Hold {
+    pub async fn entered(&self, partition_key: &str) -> LeaseGuard {
         let mut state = self.state.clone();
         loop {
             state.mark_unchanged();
-            if let Some(hold) = self.enter(partition_key) {
-                return hold;
+            if let Some(guard) = self.enter(partition_key) {
+                return guard;
             }
             if state.changed().await.is_err() {
                 // The actor has stopped, so the component is shutting down.
@@ -210,10 +210,11 @@ impl ShardLease {
     /// Sets the current key counts of held shards, which decide splits and merges. Unlike those of
     /// [`Self::report_key_counts`], they need not be stable.
     pub fn set_sizes(&self, keys: BTreeMap<u32, u64>) {
-        let large = |keys: &record::Keys| keys.values().filter(|keys| **keys >= self.split_threshold).count();
+        let count_large =
+            |keys: &record::KeyCounts| keys.values().filter(|keys| **keys >= self.split_threshold).count();
         let keys = Arc::new(keys);
-        let before = self.sizes.send_replace(keys.clone());
-        if self.split_threshold > 0 && large(&keys) > large(&before) {
+        let previous = self.sizes.send_replace(keys.clone());
+        if self.split_threshold > 0 && count_large(&keys) > count_large(&previous) {
             self.poll_now.notify_one();
         }
     }
@@ -250,3 +251,8 @@ impl ShardLease {
         }
     }
 }
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use holdings::Hold;

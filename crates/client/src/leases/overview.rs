@@ -95,19 +95,19 @@ pub struct Share {
 #[must_use]
 pub fn shares(group: &str, leases: &[Lease]) -> Vec<Share> {
     let mut snapshot = Encoding::new(&Settings::sharded(group, 1, "")).decode(leases);
-    snapshot.void_obsolete_parts();
-    snapshot.workers.keys().map(|worker| Share::of(worker, &snapshot)).collect()
+    snapshot.clear_obsolete_parts();
+    snapshot.workers.keys().map(|worker| Share::new(worker, &snapshot)).collect()
 }
 
 impl Share {
-    fn of(worker: &Arc<str>, snapshot: &GroupSnapshot) -> Self {
+    fn new(worker: &Arc<str>, snapshot: &GroupSnapshot) -> Self {
         let held = || snapshot.records.iter().filter(|(_, record)| record.holder == *worker);
         let parts = held().filter(|(id, _)| id.part.is_some());
-        let whole = held().filter(|(id, record)| id.part.is_none() && !record.layout.is_split());
-        let in_parts: u64 = parts.clone().map(|(id, _)| snapshot.keys(id.shard)).sum();
-        let in_shards: u64 = whole.map(|(id, _)| snapshot.keys(id.shard)).sum();
+        let unsplit = held().filter(|(id, record)| id.part.is_none() && !record.layout.is_split());
+        let part_keys: u64 = parts.clone().map(|(id, _)| snapshot.keys(id.shard)).sum();
+        let shard_keys: u64 = unsplit.map(|(id, _)| snapshot.keys(id.shard)).sum();
         let parts = parts.count();
-        let keys = in_shards + in_parts / u64::from(PARTS);
+        let keys = shard_keys + part_keys / u64::from(PARTS);
         Self { identity: worker.clone(), shards: held().count() - parts, parts, keys }
     }
 }
@@ -126,7 +126,7 @@ impl Observation {
             }
         };
         let worker = |worker: &Arc<str>| {
-            let Share { identity, shards, keys, .. } = Share::of(worker, &self.snapshot);
+            let Share { identity, shards, keys, .. } = Share::new(worker, &self.snapshot);
             let silent_seconds = self.last_renewed.get(worker).map_or(0.0, |at| at.elapsed().as_secs_f64());
             WorkerOverview { identity, silent_seconds, shards, keys }
         };

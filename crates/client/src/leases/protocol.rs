@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::holdings::{Holdings, Term};
 use super::id::LeaseId;
 use super::overview::Observation;
-use super::record::Keys;
+use super::record::KeyCounts;
 
 /// A way to acquire, renew and release leases.
 #[async_trait::async_trait]
@@ -43,9 +43,9 @@ pub(super) struct Shared {
     pub(super) state: watch::Sender<Arc<Holdings>>,
     pub(super) overview: watch::Sender<Arc<Observation>>,
     /// The key counts to report to other workers.
-    pub(super) keys: watch::Receiver<Arc<Keys>>,
+    pub(super) keys: watch::Receiver<Arc<KeyCounts>>,
     /// The current key counts, which decide splits and merges.
-    pub(super) sizes: watch::Receiver<Arc<Keys>>,
+    pub(super) sizes: watch::Receiver<Arc<KeyCounts>>,
     /// Notified when a write was fenced off, or a shard has grown large enough to be split.
     pub(super) poll_now: Arc<Notify>,
     pub(super) shutdown: CancellationToken,
@@ -72,16 +72,16 @@ impl Shared {
     }
 
     /// Publishes the held leases to this process.
-    pub(super) fn publish(&self, shards: u32, held: BTreeMap<LeaseId, Term>) {
-        self.state.send_modify(|holdings| *holdings = Arc::new(holdings.successor(shards, held)));
+    pub(super) fn publish(&self, shards: u32, terms: BTreeMap<LeaseId, Term>) {
+        self.state.send_modify(|holdings| *holdings = Arc::new(holdings.successor(shards, terms)));
     }
 
     /// Publishes that no shard is held, which stops all work.
     pub(super) fn pause(&self) {
-        let held = self.state.borrow().clone();
-        let none = Holdings::new(held.shards(), []);
-        if *held != none {
-            self.state.send_replace(Arc::new(none));
+        let holdings = self.state.borrow().clone();
+        let empty = Holdings::new(holdings.shards(), []);
+        if *holdings != empty {
+            self.state.send_replace(Arc::new(empty));
         }
     }
 }

@@ -8,11 +8,11 @@ use std::time::Duration;
 use jiff::Timestamp;
 
 use super::id::LeaseId;
-use super::settings::UNSHARED;
+use super::settings::EXCLUSIVE;
 use crate::error::Error;
 
 /// How many keys there are, by shard.
-pub(super) type Keys = BTreeMap<u32, u64>;
+pub(super) type KeyCounts = BTreeMap<u32, u64>;
 
 /// All records of a group at one moment.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -62,7 +62,7 @@ impl GroupSnapshot {
     }
 
     /// Clears the holders of parts that do not belong to their shard's current split.
-    pub(super) fn void_obsolete_parts(&mut self) {
+    pub(super) fn clear_obsolete_parts(&mut self) {
         let splits: BTreeMap<u32, Layout> = self.split_shards().map(|shard| (shard, self.layout(shard))).collect();
         for (id, record) in &mut self.records {
             if id.part.is_some() && splits.get(&id.shard) != Some(&record.layout) {
@@ -71,13 +71,18 @@ impl GroupSnapshot {
         }
     }
 
-    /// An incompatible worker that started before this one. `own` is whether this one has a Lease.
-    pub(super) fn older_incompatible(&self, identity: &Arc<str>, controller_set: &str, own: bool) -> Option<&Arc<str>> {
+    /// An incompatible worker that started before this one. `has_lease` is whether this one has a Lease.
+    pub(super) fn older_incompatible(
+        &self,
+        identity: &Arc<str>,
+        controller_set: &str,
+        has_lease: bool,
+    ) -> Option<&Arc<str>> {
         let age = |worker: &Arc<str>| self.workers.get(worker).map(|heartbeat| (heartbeat.since, worker.clone()));
-        let mine = age(identity).filter(|_| own);
-        let shares = |other: &Heartbeat| *other.controller_set == *controller_set && controller_set != UNSHARED;
-        let others = self.workers.iter().filter(|(worker, heartbeat)| *worker != identity && !shares(heartbeat));
-        others.map(|(worker, _)| worker).find(|worker| mine.is_none() || age(worker) < mine)
+        let own_age = age(identity).filter(|_| has_lease);
+        let is_compatible = |other: &Heartbeat| *other.controller_set == *controller_set && controller_set != EXCLUSIVE;
+        let others = self.workers.iter().filter(|(worker, heartbeat)| *worker != identity && !is_compatible(heartbeat));
+        others.map(|(worker, _)| worker).find(|worker| own_age.is_none() || age(worker) < own_age)
     }
 
     /// A shard's key count, from its holder or else from its last move.
@@ -115,12 +120,12 @@ pub(super) struct Record {
     pub(super) epoch: i64,
     /// The layout of its shard when it was written.
     pub(super) layout: Layout,
-    /// When it moved.
+    /// When it last changed holder.
     pub(super) since: Option<Timestamp>,
-    /// How many keys there were then.
+    /// The shard's key count at that time.
     pub(super) keys: u64,
-    /// How often it moved.
-    pub(super) moves: i32,
+    /// How often it has changed holder.
+    pub(super) transitions: i32,
 }
 
 /// A worker's Lease.
@@ -131,7 +136,7 @@ pub(super) struct Heartbeat {
     /// Its lease duration.
     pub(super) duration: Duration,
     /// How many keys it counts in the shards that it has.
-    pub(super) keys: Arc<Keys>,
+    pub(super) keys: Arc<KeyCounts>,
     /// Its set of controllers ([`super::Settings::controller_set`]).
     pub(super) controller_set: Arc<str>,
     /// When its Lease was created.
@@ -140,38 +145,38 @@ pub(super) struct Heartbeat {
 
 /// A new version of a record, with another holder or layout.
 #[derive(Debug, Clone)]
-pub(super) struct Move {
+pub(super) struct RecordUpdate {
     pub(super) id: LeaseId,
     pub(super) layout: Layout,
     /// The shard count.
     pub(super) shards: u32,
     /// The record as it was read, on which the write is conditional. `None` if there was none.
-    pub(super) before: Option<Record>,
+    pub(super) previous: Option<Record>,
     /// The new holder.
-    pub(super) to: Arc<str>,
-    /// How many keys are in it.
+    pub(super) holder: Arc<str>,
+    /// The shard's key count.
     pub(super) keys: u64,
     /// The previous holder has expired, so the write requires that it has no Lease.
-    pub(super) vacant: bool,
+    pub(super) holder_expired: bool,
 }
 
 /// Stores the records. After an error the outcome of a write is unknown until the next read.
-pub(super) trait Records: Send + Sync + 'static {
+pub(super) trait RecordStore: Send + Sync + 'static {
     /// Reads all records linearizably.
     fn list(&self) -> impl Future<Output = Result<GroupSnapshot, Error>> + Send;
     /// Fixes the group's shard count permanently.
     fn set_shard_count(&self, shards: u32) -> impl Future<Output = Result<(), Error>> + Send;
-    /// Renews the Lease of revision `before`, or creates it for 0. Returns the new revision.
+    /// Renews the Lease at `revision`, or creates it for 0. Returns the new revision.
     fn renew(
         &self,
         worker: &Arc<str>,
-        before: i64,
-        keys: &Arc<Keys>,
+        revision: i64,
+        keys: &Arc<KeyCounts>,
     ) -> impl Future<Output = Result<i64, Error>> + Send;
     /// Deletes a worker's Lease if it has this revision, or unconditionally for 0.
     fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> impl Future<Output = Result<(), Error>> + Send;
     /// Writes a record, and returns the new epoch.
-    fn assign(&self, to: &Move) -> impl Future<Output = Result<i64, Error>> + Send;
+    fn assign(&self, update: &RecordUpdate) -> impl Future<Output = Result<i64, Error>> + Send;
     /// Deletes a record if it has this epoch.
     fn delete(&self, id: LeaseId, epoch: i64) -> impl Future<Output = Result<(), Error>> + Send;
 }
@@ -196,8 +201,8 @@ mod tests {
             workers: workers.map(|(worker, heartbeat)| (worker.into(), heartbeat)).into(),
             ..GroupSnapshot::default()
         };
-        let older_incompatible = |worker: &str, controller_set, own| {
-            snapshot.older_incompatible(&worker.into(), controller_set, own).map(|worker| &**worker)
+        let older_incompatible = |worker: &str, controller_set, has_lease| {
+            snapshot.older_incompatible(&worker.into(), controller_set, has_lease).map(|worker| &**worker)
         };
         assert_eq!(older_incompatible("a", "all", true), None);
         assert_eq!(older_incompatible("b", "some", true), Some("a"));
@@ -210,6 +215,6 @@ mod tests {
             (older_incompatible("new", "all", false), older_incompatible("new", "some", false)),
             (Some("b"), Some("a"))
         );
-        assert_eq!(older_incompatible("new", UNSHARED, false), Some("a"));
+        assert_eq!(older_incompatible("new", EXCLUSIVE, false), Some("a"));
     }
 }

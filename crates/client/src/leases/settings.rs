@@ -9,7 +9,7 @@ use crate::clock::Clock;
 /// The settings of a shard lease.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    pub(super) names: Names,
+    pub(super) names: RecordNames,
     /// The shard count, unless the group already has one.
     pub(super) shards: u32,
     /// Only workers with the same value share shards.
@@ -27,19 +27,19 @@ pub struct Settings {
 /// The maximum number of shards.
 pub(super) const MAX_SHARDS: u32 = 4096;
 
-/// Marks workers that share with no other.
-pub(super) const UNSHARED: &str = "alone";
+/// The controller set of a worker that shares shards with no other.
+pub(super) const EXCLUSIVE: &str = "alone";
 
 /// The names of the lease records, which are Leases in kube-system.
 #[derive(Debug, Clone)]
-pub(super) enum Names {
+pub(super) enum RecordNames {
     /// One record with this name.
     Single(String),
     /// One record per lease: this prefix and the [`LeaseId`].
     Shards(String),
 }
 
-impl Names {
+impl RecordNames {
     pub(super) fn group(&self) -> &str {
         match self {
             Self::Single(name) | Self::Shards(name) => name,
@@ -65,17 +65,17 @@ impl Settings {
     /// A lease on a single shard that covers everything. Its record has this name, such as "trireme-scheduler-0".
     #[must_use]
     pub fn single(name: impl Into<String>, host: impl Into<String>) -> Self {
-        Self::new(Names::Single(name.into()), 1, host.into())
+        Self::new(RecordNames::Single(name.into()), 1, host.into())
     }
 
     /// Leases on a share of this group's shards. The cluster's first worker fixes the shard count, and later ones
     /// ignore `shards`.
     #[must_use]
     pub fn sharded(group: impl Into<String>, shards: u32, host: impl Into<String>) -> Self {
-        Self::new(Names::Shards(group.into()), shards.clamp(1, MAX_SHARDS), host.into())
+        Self::new(RecordNames::Shards(group.into()), shards.clamp(1, MAX_SHARDS), host.into())
     }
 
-    fn new(names: Names, shards: u32, host: String) -> Self {
+    fn new(names: RecordNames, shards: u32, host: String) -> Self {
         Self {
             names,
             shards,
@@ -98,11 +98,11 @@ impl Settings {
     /// Disables sharing: one worker holds everything, and the others stand by.
     #[must_use]
     pub fn exclusive(self) -> Self {
-        self.controller_set(UNSHARED)
+        self.controller_set(EXCLUSIVE)
     }
 
-    /// Splits a shard among all workers if it has at least this many keys ([`super::ShardLease::set_sizes`]) and more than
-    /// one worker's share. With 0, the default, this worker splits none.
+    /// Splits a shard among all workers if it has at least this many keys ([`super::ShardLease::set_sizes`]) and more
+    /// than one worker's share. With 0, the default, this worker splits none.
     ///
     /// A worker from before splits existed would take a split shard for a whole one, so it must have another
     /// [`Self::controller_set`].

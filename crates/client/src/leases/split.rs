@@ -1,15 +1,15 @@
 //! Decides which shards to split and to merge. No I/O.
 //!
-//! A split shard's keys are divided by name into parts, which are spread evenly over the workers. Each of those caches the
-//! whole shard, so only a shard that balancing cannot even out is split. Its holder makes every change of layout:
+//! A split shard's keys are divided by name into parts, which are spread evenly over the workers. Each of those caches
+//! the whole shard, so only a shard that balancing cannot even out is split. Its holder makes every change of layout:
 //!
 //! 1. **Split.** It rewrites the shard's record as split, which fences its own earlier writes. The parts are now free.
-//! 2. A worker acquires a part by writing its record with the number of the split. It starts work only after a read has shown
-//!    both that record and the shard in that split.
+//! 2. A worker acquires a part by writing its record with the number of the split. It starts work only after a read has
+//!    shown both that record and the shard in that split.
 //! 3. **Merge.** The holder rewrites the record as merging, after which no read lets work in a part start.
 //! 4. It deletes the parts' records, which fences all work that had started.
-//! 5. Once a read shows none, it rewrites the record as whole. A delayed request may still create a part's record, but no
-//!    worker ever acts on that.
+//! 5. Once a read shows none, it rewrites the record as whole. A delayed request may still create a part's record, but
+//!    no worker ever acts on that.
 //!
 //! So at every revision, each key is covered by at most one lease under which a worker writes.
 
@@ -18,30 +18,30 @@ const MAX_SPLIT_SHARDS: usize = 8;
 
 /// The sizes of a group's shards, as one worker knows them.
 #[derive(Debug, Clone)]
-pub(super) struct Sizes {
+pub(super) struct ShardSizes {
     /// The number of keys from which a shard may be split; 0 if none may.
     pub(super) threshold: u64,
     /// The number of healthy workers.
     pub(super) workers: u64,
-    pub(super) shards: Vec<Size>,
+    pub(super) shards: Vec<ShardSize>,
 }
 
 /// The size of a shard.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Size {
+pub(super) struct ShardSize {
     pub(super) shard: u32,
     pub(super) keys: u64,
     /// This worker holds it and has counted it. Other counts may be minutes old.
-    pub(super) own: bool,
+    pub(super) held: bool,
     pub(super) split: bool,
 }
 
-impl Sizes {
-    fn whole(&self) -> impl Iterator<Item = &Size> {
+impl ShardSizes {
+    fn unsplit(&self) -> impl Iterator<Item = &ShardSize> {
         self.shards.iter().filter(|size| !size.split)
     }
 
-    fn may_split(&self) -> bool {
+    fn can_split(&self) -> bool {
         self.threshold > 0 && self.workers > 1
     }
 
@@ -50,27 +50,27 @@ impl Sizes {
         keys.saturating_mul(self.workers * 4) > total(self.shards.iter()).saturating_mul(quarters)
     }
 
-    /// An own shard that has more than one and a half times a worker's share. It must also have most of this worker's keys,
-    /// since the other workers' counts lag while a cluster grows.
+    /// A held shard that has more than one and a half times a worker's share. It must also have most of this worker's
+    /// keys, since the other workers' counts lag while a cluster grows.
     pub(super) fn to_split(&self) -> Option<u32> {
-        let own = || self.whole().filter(|size| size.own);
-        let largest = own().max_by_key(|size| size.keys)?;
+        let held = || self.unsplit().filter(|size| size.held);
+        let largest = held().max_by_key(|size| size.keys)?;
         let has_room = self.shards.iter().filter(|size| size.split).count() < MAX_SPLIT_SHARDS;
         let is_oversized = largest.keys >= self.threshold
             && self.exceeds_share(largest.keys, 6)
-            && largest.keys.saturating_mul(2) > total(own());
-        (self.may_split() && has_room && is_oversized).then_some(largest.shard)
+            && largest.keys.saturating_mul(2) > total(held());
+        (self.can_split() && has_room && is_oversized).then_some(largest.shard)
     }
 
-    /// The own split shards that have fallen well below the size at which they would be split.
+    /// The held split shards that have fallen well below the size at which they would be split.
     pub(super) fn to_merge(&self) -> Vec<u32> {
         let is_small = |keys: u64| keys.saturating_mul(2) < self.threshold || !self.exceeds_share(keys, 5);
-        let own = self.shards.iter().filter(|size| size.own && size.split);
-        own.filter(|size| !self.may_split() || is_small(size.keys)).map(|size| size.shard).collect()
+        let held = self.shards.iter().filter(|size| size.held && size.split);
+        held.filter(|size| !self.can_split() || is_small(size.keys)).map(|size| size.shard).collect()
     }
 }
 
-fn total<'a>(shards: impl Iterator<Item = &'a Size>) -> u64 {
+fn total<'a>(shards: impl Iterator<Item = &'a ShardSize>) -> u64 {
     shards.fold(0, |sum, size| sum.saturating_add(size.keys))
 }
 
@@ -81,10 +81,11 @@ mod tests {
 
     use super::*;
 
-    fn sizes(workers: u64, own: &[u64], others: &[u64]) -> Sizes {
-        let all = own.iter().map(|keys| (*keys, true)).chain(others.iter().map(|keys| (*keys, false)));
-        let shards = (0..).zip(all).map(|(shard, (keys, own))| Size { shard, keys, own, split: false }).collect();
-        Sizes { threshold: 200, workers, shards }
+    fn sizes(workers: u64, held: &[u64], others: &[u64]) -> ShardSizes {
+        let entries = held.iter().map(|keys| (*keys, true)).chain(others.iter().map(|keys| (*keys, false)));
+        let shards =
+            (0..).zip(entries).map(|(shard, (keys, held))| ShardSize { shard, keys, held, split: false }).collect();
+        ShardSizes { threshold: 200, workers, shards }
     }
 
     #[test]
@@ -95,19 +96,19 @@ mod tests {
         assert_eq!(sizes(2, &[1400], &[1000]).to_split(), None, "the load is nearly even");
         assert_eq!(sizes(4, &[10], &[5000]).to_split(), None, "another worker holds it");
         assert_eq!(sizes(32, &[400; 4], &[0; 124]).to_split(), None, "the other counts may be stale");
-        assert_eq!(Sizes { threshold: 0, ..sizes(4, &[5000], &[]) }.to_split(), None, "splits are disabled");
+        assert_eq!(ShardSizes { threshold: 0, ..sizes(4, &[5000], &[]) }.to_split(), None, "splits are disabled");
     }
 
     #[test]
     fn one_split_does_not_cause_the_next() {
-        let mut all = sizes(4, &[1000], &[5000]);
-        all.shards[1].split = true;
-        assert_eq!(all.to_split(), None);
+        let mut group = sizes(4, &[1000], &[5000]);
+        group.shards[1].split = true;
+        assert_eq!(group.to_split(), None);
     }
 
     #[test]
-    fn a_shard_is_merged_when_it_is_no_longer_outstanding() {
-        let to_merge = |mut sizes: Sizes| {
+    fn a_shard_is_merged_when_it_is_no_longer_oversized() {
+        let to_merge = |mut sizes: ShardSizes| {
             sizes.shards[0].split = true;
             sizes.to_merge().pop()
         };
@@ -120,14 +121,14 @@ mod tests {
     #[test]
     fn splits_are_bounded_and_never_undone_by_the_same_sizes() {
         for seed in 0..500 {
-            let mut random = StdRng::seed_from_u64(seed);
-            let keys: Vec<u64> = (0..16).map(|_| 1 << random.random_range(0..30)).collect();
-            let mut all = sizes(random.random_range(1..9), &keys, &[]);
-            while let Some(shard) = all.to_split() {
-                all.shards[shard as usize].split = true;
-                assert_eq!(all.to_merge().pop(), None, "seed {seed}");
+            let mut rng = StdRng::seed_from_u64(seed);
+            let keys: Vec<u64> = (0..16).map(|_| 1 << rng.random_range(0..30)).collect();
+            let mut group = sizes(rng.random_range(1..9), &keys, &[]);
+            while let Some(shard) = group.to_split() {
+                group.shards[shard as usize].split = true;
+                assert_eq!(group.to_merge().pop(), None, "seed {seed}");
             }
-            assert!(all.shards.iter().filter(|size| size.split).count() <= MAX_SPLIT_SHARDS, "seed {seed}");
+            assert!(group.shards.iter().filter(|size| size.split).count() <= MAX_SPLIT_SHARDS, "seed {seed}");
         }
     }
 }

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::wake::Wakes;
+use crate::trigger::Triggers;
 
 pub(crate) use state::Queue;
 pub use state::Work;
@@ -53,23 +53,23 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
     }
 
     /// Queues a key.
-    pub fn add(&self, key: K, wakes: impl Into<Wakes>) {
-        self.shared.queue.lock().add(Work { key, wakes: wakes.into() }, Instant::now());
+    pub fn add(&self, key: K, triggers: impl Into<Triggers>) {
+        self.shared.queue.lock().add(Work { key, wakes: triggers.into() }, Instant::now());
         self.shared.changed.notify_one();
     }
 
     /// Queues a key after a delay. Of two delays for one key, the shorter applies.
-    pub fn add_after(&self, key: K, delay: Duration, wakes: impl Into<Wakes>) {
+    pub fn add_after(&self, key: K, delay: Duration, triggers: impl Into<Triggers>) {
         if delay.is_zero() {
-            return self.add(key, wakes);
+            return self.add(key, triggers);
         }
-        self.shared.queue.lock().add_at(Work { key, wakes: wakes.into() }, Instant::now() + delay);
+        self.shared.queue.lock().add_at(Work { key, wakes: triggers.into() }, Instant::now() + delay);
         self.shared.changed.notify_one();
     }
 
     /// Queues a failed key after its backoff.
-    pub fn add_rate_limited(&self, key: K, wakes: impl Into<Wakes>) {
-        self.shared.queue.lock().retry(Work { key, wakes: wakes.into() }, Instant::now());
+    pub fn add_rate_limited(&self, key: K, triggers: impl Into<Triggers>) {
+        self.shared.queue.lock().retry(Work { key, wakes: triggers.into() }, Instant::now());
         self.shared.changed.notify_one();
     }
 
@@ -95,7 +95,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
                 let mut queue = self.shared.queue.lock();
                 queue.add_due(Instant::now());
                 if let Some((work, _)) = queue.pop() {
-                    if queue.ready() > 0 {
+                    if queue.ready_count() > 0 {
                         self.shared.changed.notify_one();
                     }
                     return Some(work);
@@ -129,7 +129,7 @@ impl<K: Clone + Eq + Hash> WorkQueue<K> {
     /// The number of keys that are ready.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.shared.queue.lock().ready()
+        self.shared.queue.lock().ready_count()
     }
 
     /// Whether no key is ready.
@@ -146,11 +146,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn keys_are_deduplicated_and_never_processed_concurrently() {
         let queue = WorkQueue::new();
-        queue.add("a", Wakes::default());
-        queue.add("a", Wakes::default());
-        queue.add("b", Wakes::default());
+        queue.add("a", Triggers::default());
+        queue.add("a", Triggers::default());
+        queue.add("b", Triggers::default());
         assert_eq!(queue.next().await.unwrap().key, "a");
-        queue.add("a", Wakes::default());
+        queue.add("a", Triggers::default());
         assert_eq!(queue.next().await.unwrap().key, "b");
         assert!(tokio::time::timeout(Duration::from_secs(1), queue.next()).await.is_err());
         queue.done(&"a");
@@ -163,7 +163,7 @@ mod tests {
         let start = Instant::now();
         for expected in [5, 10, 20, 40] {
             let before = start.elapsed();
-            queue.add_rate_limited("a", Wakes::default());
+            queue.add_rate_limited("a", Triggers::default());
             queue.next().await.unwrap();
             queue.done(&"a");
             let waited = start.elapsed() - before;
@@ -178,9 +178,9 @@ mod tests {
     async fn the_shorter_delay_wins() {
         let queue = WorkQueue::new();
         let start = Instant::now();
-        queue.add_after("a", Duration::from_secs(60), Wakes::default());
-        queue.add_after("a", Duration::from_secs(10), Wakes::default());
-        queue.add_after("a", Duration::from_secs(30), Wakes::default());
+        queue.add_after("a", Duration::from_secs(60), Triggers::default());
+        queue.add_after("a", Duration::from_secs(10), Triggers::default());
+        queue.add_after("a", Duration::from_secs(30), Triggers::default());
         queue.next().await.unwrap();
         queue.done(&"a");
         assert_eq!(start.elapsed().as_secs(), 10);
@@ -198,28 +198,28 @@ mod tests {
             .collect();
         tokio::task::yield_now().await;
         for key in 0..3 {
-            queue.add(key, Wakes::default());
+            queue.add(key, Triggers::default());
         }
-        let mut got = Vec::new();
+        let mut keys = Vec::new();
         for worker in workers {
-            got.push(worker.await.unwrap().unwrap());
+            keys.push(worker.await.unwrap().unwrap());
         }
-        got.sort_unstable();
-        assert_eq!(got, [0, 1, 2]);
+        keys.sort_unstable();
+        assert_eq!(keys, [0, 1, 2]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_dropped_key_stays_busy_until_done() {
         let queue = WorkQueue::new();
         for key in ["a", "b", "c"] {
-            queue.add(key, Wakes::default());
+            queue.add(key, Triggers::default());
         }
-        queue.add_after("a2", Duration::from_secs(1), Wakes::default());
+        queue.add_after("a2", Duration::from_secs(1), Triggers::default());
         assert_eq!(queue.next().await.unwrap().key, "a");
-        queue.add("a", Wakes::default());
+        queue.add("a", Triggers::default());
         queue.drop_keys(|key| key.starts_with('a') || *key == "b");
         // Added again while its dropped work is still running.
-        queue.add("a", Wakes::default());
+        queue.add("a", Triggers::default());
         assert_eq!(queue.next().await.unwrap().key, "c");
         assert!(tokio::time::timeout(Duration::from_secs(5), queue.next()).await.is_err());
         queue.done(&"a");

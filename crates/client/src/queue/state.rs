@@ -8,7 +8,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 use trireme_service::backoff::exponential;
 
-use crate::wake::Wakes;
+use crate::trigger::Triggers;
 
 const BASE_DELAY: Duration = Duration::from_millis(5);
 const MAX_DELAY: Duration = Duration::from_secs(1000);
@@ -19,7 +19,7 @@ pub struct Work<K> {
     /// The key.
     pub key: K,
     /// The causes of its changes since its last reconciliation.
-    pub wakes: Wakes,
+    pub wakes: Triggers,
 }
 
 /// When a delayed key is due, and a sequence number that makes this unique.
@@ -30,7 +30,7 @@ pub(crate) struct Queue<K> {
     /// The queued keys that are not in progress, oldest first.
     ready: VecDeque<K>,
     /// All queued keys, with their causes and the time at which they were added.
-    dirty: HashMap<K, (Wakes, Instant)>,
+    dirty: HashMap<K, (Triggers, Instant)>,
     processing: HashSet<K>,
     delayed: BTreeMap<Slot, Work<K>>,
     slots: HashMap<K, Slot>,
@@ -54,17 +54,17 @@ impl<K> Default for Queue<K> {
 
 impl<K: Clone + Eq + Hash> Queue<K> {
     /// Queues a key. Returns false if it was queued already, in which case the causes are merged.
-    pub(crate) fn add(&mut self, Work { key, wakes }: Work<K>, now: Instant) -> bool {
+    pub(crate) fn add(&mut self, Work { key, wakes: triggers }: Work<K>, now: Instant) -> bool {
         match self.dirty.entry(key) {
             Entry::Occupied(mut dirty) => {
-                dirty.get_mut().0.merge(wakes);
+                dirty.get_mut().0.merge(triggers);
                 false
             }
             Entry::Vacant(vacant) => {
                 if !self.processing.contains(vacant.key()) {
                     self.ready.push_back(vacant.key().clone());
                 }
-                vacant.insert((wakes, now));
+                vacant.insert((triggers, now));
                 true
             }
         }
@@ -123,9 +123,9 @@ impl<K: Clone + Eq + Hash> Queue<K> {
 
     /// Takes the oldest ready key, which is then in progress until [`Self::done`]. Also returns when it was added.
     pub(crate) fn pop(&mut self) -> Option<(Work<K>, Instant)> {
-        let (key, (wakes, added)) = self.dirty.remove_entry(&self.ready.pop_front()?)?;
+        let (key, (triggers, added)) = self.dirty.remove_entry(&self.ready.pop_front()?)?;
         self.processing.insert(key.clone());
-        Some((Work { key, wakes }, added))
+        Some((Work { key, wakes: triggers }, added))
     }
 
     /// Finishes a key. If it was added meanwhile, it becomes ready.
@@ -149,7 +149,7 @@ impl<K: Clone + Eq + Hash> Queue<K> {
     }
 
     /// The number of keys that are ready.
-    pub(crate) fn ready(&self) -> usize {
+    pub(crate) fn ready_count(&self) -> usize {
         self.ready.len()
     }
 

@@ -9,9 +9,9 @@ use tonic::transport::{Certificate, Channel, ClientTlsConfig, Endpoint, Identity
 use trireme_proto::resources::v1 as proto;
 use trireme_telemetry::TraceParent;
 
-use super::grpc_stub::{Stub, cause_of};
+use super::grpc_stub::{Stub, decode_cause};
 use super::grpc_watch::Watches;
-use super::interface::{Answer, Item, Listed, Reply, Request, Transport, WatchStream};
+use super::interface::{Item, ListResponse, Request, Response, ResponseFuture, Transport, WatchStream};
 use crate::config::Config;
 use crate::error::Error;
 use crate::token::Bearer;
@@ -40,15 +40,15 @@ impl Grpc {
             let _entered = runtime.enter();
             channel(config, &addresses)
         })?;
-        Ok(Self::over(Stub { channel, endpoint: endpoint.to_owned(), bearer }))
+        Ok(Self::from_stub(Stub { channel, endpoint: endpoint.to_owned(), bearer }))
     }
 
     /// The same connection with another token.
     pub(crate) fn with_bearer(&self, bearer: Arc<Bearer>) -> Self {
-        Self::over(Stub { bearer: Some(bearer), ..self.stub.clone() })
+        Self::from_stub(Stub { bearer: Some(bearer), ..self.stub.clone() })
     }
 
-    fn over(stub: Stub) -> Self {
+    fn from_stub(stub: Stub) -> Self {
         Self { watches: Watches::start(stub.clone()), stub }
     }
 }
@@ -64,12 +64,12 @@ fn channel(config: &Config, addresses: &str) -> Result<Channel, Error> {
 }
 
 fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
-    let bad = |reason: String| Error::Config(format!("--resources-endpoint {address:?}: {reason}"));
+    let invalid = |reason: String| Error::Config(format!("--resources-endpoint {address:?}: {reason}"));
     let address = if address.contains("://") { address.to_owned() } else { format!("https://{address}") };
     let mut endpoint = Endpoint::from_shared(address.clone())
-        .map_err(|e| bad(e.to_string()))?
+        .map_err(|e| invalid(e.to_string()))?
         .user_agent(config.user_agent.clone())
-        .map_err(|e| bad(e.to_string()))?
+        .map_err(|e| invalid(e.to_string()))?
         .connect_timeout(Duration::from_secs(5))
         .tcp_nodelay(true)
         .tcp_keepalive(Some(Duration::from_secs(30)))
@@ -78,8 +78,8 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
         .keep_alive_while_idle(true);
     if address.starts_with("https://") {
         let mut tls = ClientTlsConfig::new();
-        if let Some(authority) = &config.certificate_authority {
-            tls = tls.ca_certificate(Certificate::from_pem(authority));
+        if let Some(ca) = &config.certificate_authority {
+            tls = tls.ca_certificate(Certificate::from_pem(ca));
         }
         if let Some((certificate, key)) = &config.identity {
             tls = tls.identity(Identity::from_pem(certificate, key));
@@ -87,7 +87,7 @@ fn make_endpoint(config: &Config, address: &str) -> Result<Endpoint, Error> {
         if let Some(name) = &config.tls_server_name {
             tls = tls.domain_name(name.clone());
         }
-        endpoint = endpoint.tls_config(tls).map_err(|e| bad(e.to_string()))?;
+        endpoint = endpoint.tls_config(tls).map_err(|e| invalid(e.to_string()))?;
     }
     Ok(endpoint)
 }
@@ -126,40 +126,40 @@ fn timeout_of(request: &Request) -> Duration {
 }
 
 impl Transport for Grpc {
-    fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer> {
+    fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, Response> {
         Box::pin(async move {
             let message = self.stub.request(to_proto(request)?, trace, Some(timeout_of(request))).await?;
-            let response = self.stub.client().r#do(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
-            Ok(Answer {
+            let response = self.stub.client().r#do(message).await.map_err(|s| self.stub.to_error(&s))?.into_inner();
+            Ok(Response {
                 body: response.body,
                 revision: response.revision,
                 warnings: response.warnings,
-                cause: cause_of(response.cause),
+                cause: decode_cause(response.cause),
             })
         })
     }
 
-    fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed> {
+    fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, ListResponse> {
         Box::pin(async move {
             let message = self.stub.request(to_proto(request)?, trace, Some(timeout_of(request))).await?;
-            let mut chunks = self.stub.client().list(message).await.map_err(|s| self.stub.failed(&s))?.into_inner();
-            let mut listed = Listed::default();
-            while let Some(chunk) = chunks.message().await.map_err(|s| self.stub.failed(&s))? {
-                listed.items.extend(
-                    chunk.items.into_iter().map(|item| Item { object: item.object, cause: cause_of(item.cause) }),
+            let mut chunks = self.stub.client().list(message).await.map_err(|s| self.stub.to_error(&s))?.into_inner();
+            let mut list = ListResponse::default();
+            while let Some(chunk) = chunks.message().await.map_err(|s| self.stub.to_error(&s))? {
+                list.items.extend(
+                    chunk.items.into_iter().map(|item| Item { object: item.object, cause: decode_cause(item.cause) }),
                 );
-                listed.revision = listed.revision.max(chunk.revision);
+                list.revision = list.revision.max(chunk.revision);
                 if chunk.last {
-                    listed.continue_token = chunk.continue_token;
-                    listed.remaining = chunk.remaining;
-                    return Ok(listed);
+                    list.continue_token = chunk.continue_token;
+                    list.remaining = chunk.remaining;
+                    return Ok(list);
                 }
             }
             Err(Error::unreachable(&self.stub.endpoint, "the list ended before its last chunk"))
         })
     }
 
-    fn watch<'a>(&'a self, request: &'a Request) -> Reply<'a, WatchStream> {
+    fn watch<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a, WatchStream> {
         Box::pin(async move { Ok(self.watches.open(to_proto(request)?).await) })
     }
 

@@ -18,7 +18,7 @@ use crate::error::{Error, error_chain};
 use crate::token::Bearer;
 
 /// The size limit of a response.
-const MAX_MESSAGE: usize = 256 << 20;
+const MAX_MESSAGE_BYTES: usize = 256 << 20;
 
 /// Opens calls and streams.
 #[derive(Clone)]
@@ -31,15 +31,15 @@ pub(super) struct Stub {
 impl Stub {
     pub(super) fn client(&self) -> ResourcesClient<Channel> {
         ResourcesClient::new(Channel::clone(&self.channel.get()))
-            .max_decoding_message_size(MAX_MESSAGE)
-            .max_encoding_message_size(MAX_MESSAGE)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(super) async fn request<T>(
         &self,
         message: T,
         trace: Option<TraceParent>,
-        limit: Option<Duration>,
+        timeout: Option<Duration>,
     ) -> Result<tonic::Request<T>, Error> {
         let mut request = tonic::Request::new(message);
         let ascii = |text: String| MetadataValue::<Ascii>::try_from(text).map_err(|e| Error::encode("metadata", e));
@@ -49,14 +49,14 @@ impl Stub {
         if let Some(trace) = trace {
             request.metadata_mut().insert("traceparent", ascii(trace.to_string())?);
         }
-        if let Some(limit) = limit {
-            request.set_timeout(limit);
+        if let Some(timeout) = timeout {
+            request.set_timeout(timeout);
         }
         Ok(request)
     }
 
-    pub(super) fn failed(&self, status: &tonic::Status) -> Error {
-        failure(&self.endpoint, status)
+    pub(super) fn to_error(&self, status: &tonic::Status) -> Error {
+        status_to_error(&self.endpoint, status)
     }
 
     /// Opens the stream of watches.
@@ -65,12 +65,12 @@ impl Stub {
         requests: mpsc::Receiver<proto::WatchRequest>,
     ) -> Result<Streaming<proto::WatchEvent>, Error> {
         let request = self.request(ReceiverStream::new(requests), None, None).await?;
-        self.client().watch(request).await.map(tonic::Response::into_inner).map_err(|s| self.failed(&s))
+        self.client().watch(request).await.map(tonic::Response::into_inner).map_err(|s| self.to_error(&s))
     }
 }
 
 /// Converts a gRPC status: to the Kubernetes Status in its details, a connection error, or a generic Status.
-pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
+pub(super) fn status_to_error(endpoint: &str, status: &tonic::Status) -> Error {
     if let Ok(response) = serde_json::from_slice::<Status>(status.details())
         && response.code() != 0
     {
@@ -78,7 +78,7 @@ pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
     }
     let (code, reason) = match status.code() {
         tonic::Code::Unavailable | tonic::Code::Cancelled | tonic::Code::Unknown | tonic::Code::DeadlineExceeded => {
-            return Error::unreachable(endpoint, Call(status.clone()));
+            return Error::unreachable(endpoint, CallError(status.clone()));
         }
         tonic::Code::Unauthenticated => (401, Reason::Unauthorized),
         tonic::Code::PermissionDenied => (403, Reason::Forbidden),
@@ -87,27 +87,27 @@ pub(super) fn failure(endpoint: &str, status: &tonic::Status) -> Error {
         tonic::Code::ResourceExhausted => (429, Reason::TooManyRequests),
         _ => (500, Reason::InternalError),
     };
-    Status::failure(code, reason, error_chain(&Call(status.clone()))).into()
+    Status::failure(code, reason, error_chain(&CallError(status.clone()))).into()
 }
 
 /// A failed call, with a shorter message than tonic's.
 #[derive(Debug)]
-struct Call(tonic::Status);
+struct CallError(tonic::Status);
 
-impl std::fmt::Display for Call {
+impl std::fmt::Display for CallError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{:?}: {}", self.0.code(), self.0.message())
     }
 }
 
-impl std::error::Error for Call {
+impl std::error::Error for CallError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         self.0.source()
     }
 }
 
 /// Decodes the cause in an event or a response.
-pub(super) fn cause_of(cause: Option<proto::Cause>) -> Cause {
+pub(super) fn decode_cause(cause: Option<proto::Cause>) -> Cause {
     let Some(cause) = cause else { return Cause::default() };
     Cause {
         cause: TraceParent::parse(&cause.cause),
@@ -129,7 +129,7 @@ mod tests {
     fn a_status_in_the_details_is_the_error() {
         let details = br#"{"kind":"Status","apiVersion":"v1","status":"Failure","reason":"NotFound","code":404}"#;
         let status = tonic::Status::with_details(tonic::Code::NotFound, "x", Bytes::from_static(details));
-        assert!(failure("e", &status).is_not_found());
-        assert!(failure("e", &tonic::Status::unavailable("gone")).is_outcome_unknown());
+        assert!(status_to_error("e", &status).is_not_found());
+        assert!(status_to_error("e", &tonic::Status::unavailable("gone")).is_outcome_unknown());
     }
 }

@@ -1,7 +1,7 @@
 //! Multiplexes a client's watches on one stream.
 //!
-//! One task opens the stream on demand and reopens it with backoff. When the stream breaks or the task panics, every watch
-//! fails, and its informer resumes from the last revision that it saw.
+//! One task opens the stream on demand and reopens it with backoff. When the stream breaks or the task panics, every
+//! watch fails, and its informer resumes from the last revision that it saw.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -18,19 +18,19 @@ use trireme_proto::resources::v1::watch_request::{Close, Open, Progress, Request
 use trireme_service::backoff::Backoff;
 use trireme_service::tasks::Tasks;
 
-use super::grpc_stub::{Stub, cause_of, failure};
+use super::grpc_stub::{Stub, decode_cause, status_to_error};
 use super::interface::{self, RawEvent, RawObject, WatchStream};
 use crate::error::Error;
 
 /// The events buffered for a slow reader before the stream is paused.
 const BUFFERED_EVENTS: usize = 1024;
 /// The capacity of the command queue. When it is full, an open waits, a progress request is repeated later, and a close
-/// is left to [`SWEEP`].
-const COMMANDS: usize = 256;
+/// is left to [`SWEEP_INTERVAL`].
+const COMMAND_CAPACITY: usize = 256;
 /// The requests buffered for the server. When that is full, the stream is considered dead.
-const REQUESTS: usize = 1024;
-/// How often selections without a listener are closed.
-const SWEEP: Duration = Duration::from_secs(30);
+const REQUEST_CAPACITY: usize = 1024;
+/// How often watches without a listener are closed.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 
 type Listener = mpsc::Sender<Result<RawEvent, Error>>;
 
@@ -45,92 +45,92 @@ enum Command {
 #[derive(Debug)]
 pub(super) struct Watches {
     commands: mpsc::Sender<Command>,
-    next: std::sync::atomic::AtomicU64,
+    next_id: std::sync::atomic::AtomicU64,
 }
 
-/// A selection that is open; dropping it closes it.
+/// An open watch; dropping it closes the watch.
 #[derive(Debug)]
-struct Selection {
+struct WatchHandle {
     id: u64,
     commands: mpsc::Sender<Command>,
 }
 
-impl interface::Progress for Selection {
+impl interface::Progress for WatchHandle {
     fn request(&self) -> bool {
         self.commands.try_send(Command::Progress { id: self.id }).is_ok()
     }
 }
 
-impl Drop for Selection {
+impl Drop for WatchHandle {
     fn drop(&mut self) {
         let _ = self.commands.try_send(Command::Close { id: self.id });
     }
 }
 
 impl Watches {
-    /// The task ends when the handle and every selection are dropped.
+    /// Starts the task, which exits when this handle and every watch are dropped.
     pub(super) fn start(stub: Stub) -> Self {
-        let (commands, receiver) = mpsc::channel(COMMANDS);
+        let (commands, receiver) = mpsc::channel(COMMAND_CAPACITY);
         let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
         // The client may run outside a service, so it has its own tasks.
         Tasks::new(CancellationToken::new()).supervise("watches", move || {
             let (stub, receiver) = (stub.clone(), receiver.clone());
-            async move { Owner { stub, listeners: HashMap::new() }.run(&mut *receiver.lock().await).await }
+            async move { Multiplexer { stub, listeners: HashMap::new() }.run(&mut *receiver.lock().await).await }
         });
-        Self { commands, next: std::sync::atomic::AtomicU64::new(1) }
+        Self { commands, next_id: std::sync::atomic::AtomicU64::new(1) }
     }
 
-    /// Opens a selection. A failure arrives as its first event.
+    /// Opens a watch. A failure arrives as its first event.
     pub(super) async fn open(&self, selection: proto::Request) -> WatchStream {
-        let id = self.next.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        let id = self.next_id.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         let (listener, events) = mpsc::channel(BUFFERED_EVENTS);
         // If the task is gone, the listener is dropped, which ends the stream.
         let _ = self.commands.send(Command::Open { id, selection: Box::new(selection), listener }).await;
-        let selection = Selection { id, commands: self.commands.clone() };
+        let selection = WatchHandle { id, commands: self.commands.clone() };
         WatchStream { events, progress: Some(Box::new(selection)), _guard: None }
     }
 }
 
-struct Owner {
+struct Multiplexer {
     stub: Stub,
     listeners: HashMap<u64, Listener>,
 }
 
-enum Ended {
+enum StreamEnd {
     Broken(Error),
     ClientDropped,
 }
 
-impl Owner {
+impl Multiplexer {
     async fn run(mut self, commands: &mut mpsc::Receiver<Command>) {
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
         while let Some(first) = commands.recv().await {
-            // A close or a progress request for an earlier stream's selection is obsolete.
+            // A close or a progress request for an earlier stream's watch is obsolete.
             if !matches!(first, Command::Open { .. }) {
                 continue;
             }
-            let (requests, receiver) = mpsc::channel(REQUESTS);
+            let (requests, receiver) = mpsc::channel(REQUEST_CAPACITY);
             // The channel has room for every queued command.
             let _ = self.handle(first, &requests);
             match self.stub.open_watches(receiver).await {
                 Ok(events) => {
                     backoff.reset();
                     match self.serve(events, &requests, commands).await {
-                        Ended::Broken(error) => {
+                        StreamEnd::Broken(error) => {
                             tracing::info!(%error, watches = self.listeners.len(), "the watch stream failed; reconnecting");
                             self.fail_all(&error).await;
                         }
-                        Ended::ClientDropped => return,
+                        StreamEnd::ClientDropped => return,
                     }
                 }
                 Err(error) => {
-                    // The selections that were opened meanwhile depend on the same server.
+                    // The watches that were opened meanwhile depend on the same server.
                     while let Ok(command) = commands.try_recv() {
                         let _ = self.handle(command, &requests);
                     }
                     tracing::info!(%error, "failed to open the watch stream");
                     self.fail_all(&error).await;
-                    tokio::time::sleep(backoff.wait()).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
         }
@@ -141,34 +141,34 @@ impl Owner {
         mut events: Streaming<proto::WatchEvent>,
         requests: &mpsc::Sender<proto::WatchRequest>,
         commands: &mut mpsc::Receiver<Command>,
-    ) -> Ended {
-        let mut sweep = tokio::time::interval(SWEEP);
+    ) -> StreamEnd {
+        let mut sweep = tokio::time::interval(SWEEP_INTERVAL);
         sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 command = commands.recv() => match command {
                     Some(command) => if let Err(error) = self.handle(command, requests) {
-                        return Ended::Broken(error);
+                        return StreamEnd::Broken(error);
                     },
-                    None => return Ended::ClientDropped,
+                    None => return StreamEnd::ClientDropped,
                 },
                 event = events.message() => match event {
                     Ok(Some(event)) => self.deliver(event).await,
-                    Ok(None) => return Ended::Broken(Error::disconnected("the server closed it")),
-                    Err(status) => return Ended::Broken(failure("the watch stream", &status)),
+                    Ok(None) => return StreamEnd::Broken(Error::disconnected("the server closed it")),
+                    Err(status) => return StreamEnd::Broken(status_to_error("the watch stream", &status)),
                 },
                 _ = sweep.tick() => if let Err(error) = self.sweep(requests) {
-                    return Ended::Broken(error);
+                    return StreamEnd::Broken(error);
                 },
             }
         }
     }
 
-    /// Closes the selections without a listener.
+    /// Closes the watches without a listener.
     fn sweep(&mut self, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
-        let left: Vec<u64> = self.listeners.iter().filter(|(_, l)| l.is_closed()).map(|(id, _)| *id).collect();
-        left.into_iter().try_for_each(|id| self.handle(Command::Close { id }, requests))
+        let closed: Vec<u64> = self.listeners.iter().filter(|(_, l)| l.is_closed()).map(|(id, _)| *id).collect();
+        closed.into_iter().try_for_each(|id| self.handle(Command::Close { id }, requests))
     }
 
     fn handle(&mut self, command: Command, requests: &mpsc::Sender<proto::WatchRequest>) -> Result<(), Error> {
@@ -186,7 +186,7 @@ impl Owner {
             Command::Progress { id } => WatchCommand::Progress(Progress { id }),
         };
         match requests.try_send(proto::WatchRequest { request: Some(watch_command) }) {
-            Err(mpsc::error::TrySendError::Full(_)) => Err(Error::disconnected("the server takes no more requests")),
+            Err(mpsc::error::TrySendError::Full(_)) => Err(Error::disconnected("the server is not reading requests")),
             // A stream that broke is noticed by its reader.
             Ok(()) | Err(mpsc::error::TrySendError::Closed(_)) => Ok(()),
         }
@@ -198,7 +198,7 @@ impl Owner {
         let object = |event: proto::WatchEvent| RawObject {
             object: event.object,
             revision: event.revision,
-            cause: cause_of(event.cause),
+            cause: decode_cause(event.cause),
         };
         let message = match event.r#type() {
             Type::Added => Ok(RawEvent::Added(object(event))),
@@ -216,8 +216,8 @@ impl Owner {
             }
             Type::Unknown => return,
         };
-        let last = message.is_err();
-        if listener.send(message).await.is_err() || last {
+        let is_last = message.is_err();
+        if listener.send(message).await.is_err() || is_last {
             self.listeners.remove(&id);
         }
     }

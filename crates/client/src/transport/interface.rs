@@ -64,7 +64,7 @@ impl Request {
 
 /// The response to a request.
 #[derive(Debug, Clone, Default)]
-pub struct Answer {
+pub struct Response {
     /// The object, as JSON.
     pub body: Bytes,
     /// The response's revision, or 0 if the transport does not provide it.
@@ -86,7 +86,7 @@ pub struct Item {
 
 /// A list, or one page of it.
 #[derive(Debug, Clone, Default)]
-pub struct Listed {
+pub struct ListResponse {
     /// The objects.
     pub items: Vec<Item>,
     /// The revision of the list.
@@ -123,14 +123,14 @@ pub struct RawObject {
     pub cause: Cause,
 }
 
-/// One open selection.
+/// An open watch.
 #[derive(Debug)]
 pub struct WatchStream {
     /// Events in the order of revisions; after an error nothing follows.
     pub(crate) events: mpsc::Receiver<Result<RawEvent, Error>>,
     /// Requests `Progress` events, if the transport has them.
     pub(crate) progress: Option<Box<dyn Progress>>,
-    /// Ends the selection when the stream is dropped.
+    /// Closes the watch when the stream is dropped.
     pub(crate) _guard: Option<Box<dyn std::any::Any + Send + Sync>>,
 }
 
@@ -148,21 +148,39 @@ impl WatchStream {
 
     /// Requests progress. Returns false if the transport cannot, or not now.
     #[must_use]
-    pub fn ask_progress(&self) -> bool {
+    pub fn request_progress(&self) -> bool {
         self.progress.as_ref().is_some_and(|progress| progress.request())
     }
 }
 
-pub(crate) type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
+pub(crate) type ResponseFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send + 'a>>;
 
 /// A transport to an API server.
 pub(crate) trait Transport: Send + Sync + std::fmt::Debug {
     /// Sends a unary request.
-    fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer>;
-    /// A list (or a page of one, when the options limit it).
-    fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed>;
-    /// Opens a selection.
-    fn watch<'a>(&'a self, request: &'a Request) -> Reply<'a, WatchStream>;
+    fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, Response>;
+    /// Lists objects, or one page of them if the options set a limit.
+    fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, ListResponse>;
+    /// Opens a watch.
+    fn watch<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a, WatchStream>;
     /// Whether writes are fenced and causes are stored, which only Trireme's gRPC endpoint supports.
     fn fences(&self) -> bool;
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `Response`")]
+pub type Answer = Response;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ListResponse`")]
+pub type Listed = ListResponse;
+
+impl WatchStream {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `request_progress`")]
+    pub fn ask_progress(&self) -> bool {
+        self.request_progress()
+    }
 }

@@ -41,14 +41,14 @@ mod tests {
         let text = b"{\"a\":1}\n\n{\"b\":2}\n{\"c\":";
         for size in 1..text.len() {
             let mut lines = Lines::default();
-            let mut got = Vec::new();
+            let mut output = Vec::new();
             for chunk in text.chunks(size) {
                 lines.push(chunk);
                 while let Some(line) = lines.next() {
-                    got.push(line);
+                    output.push(line);
                 }
             }
-            assert_eq!(got, vec![Bytes::from_static(b"{\"a\":1}"), Bytes::from_static(b"{\"b\":2}")]);
+            assert_eq!(output, vec![Bytes::from_static(b"{\"a\":1}"), Bytes::from_static(b"{\"b\":2}")]);
         }
     }
 }

@@ -7,5 +7,10 @@ mod interface;
 mod json_lines;
 pub(crate) mod rest;
 
-pub use interface::{Answer, Item, Listed, RawEvent, RawObject, Request, WatchStream};
+pub use interface::{Item, ListResponse, RawEvent, RawObject, Request, Response, WatchStream};
 pub(crate) use interface::{Progress, Transport};
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {interface::Answer, interface::Listed};

@@ -23,7 +23,9 @@ use trireme_service::tls::{Https, HttpsConnector, Reloading};
 use trireme_telemetry::{Cause, TraceParent};
 use url::Url;
 
-use super::interface::{Answer, Item, Listed, RawEvent, RawObject, Reply, Request, Transport, WatchStream};
+use super::interface::{
+    Item, ListResponse, RawEvent, RawObject, Request, Response, ResponseFuture, Transport, WatchStream,
+};
 use super::json_lines::Lines;
 use crate::config::Config;
 use crate::error::Error;
@@ -32,14 +34,14 @@ use crate::tls;
 use crate::token::Bearer;
 
 /// The size limit of a response.
-const MAX_BODY: usize = 512 << 20;
+const MAX_BODY_BYTES: usize = 512 << 20;
 /// The timeout of a call whose options specify none.
 const CALL_TIMEOUT: Duration = Duration::from_secs(65);
 /// A watch that is idle for this long is considered dead; servers send a bookmark every minute.
 const WATCH_IDLE_TIMEOUT: Duration = Duration::from_secs(330);
 /// The events buffered for a slow reader before the connection is paused.
 const BUFFERED_EVENTS: usize = 256;
-const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 const METADATA_LIST: &str = "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
 const METADATA: &str = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json";
 
@@ -140,34 +142,36 @@ impl Rest {
     async fn read(&self, response: http::Response<Incoming>) -> Result<(StatusCode, Bytes, Vec<String>), Error> {
         let (head, body) = response.into_parts();
         let warnings = warnings(&head.headers);
-        let body = Limited::new(body, MAX_BODY).collect().await.map_err(|e| self.unreachable(e))?;
+        let body = Limited::new(body, MAX_BODY_BYTES).collect().await.map_err(|e| self.unreachable(e))?;
         Ok((head.status, body.to_bytes(), warnings))
     }
 
     async fn exchange(&self, request: &Request, trace: Option<TraceParent>) -> Result<(Bytes, Vec<String>), Error> {
-        let wire = HttpRequest::of(request)?;
-        let limit = request
+        let http_request = HttpRequest::new(request)?;
+        let timeout = request
             .options
             .get("timeoutSeconds")
             .and_then(Value::as_u64)
             .map_or(CALL_TIMEOUT, |s| Duration::from_secs(s.saturating_add(5)));
         let call = async {
-            let response = self.send(wire.method, &wire.path, wire.accept, wire.body, trace).await?;
+            let response = self
+                .send(http_request.method, &http_request.path, http_request.accept, http_request.body, trace)
+                .await?;
             self.read(response).await
         };
-        let (status, body, warnings) = with_timeout(limit, call).await?;
+        let (status, body, warnings) = with_timeout(timeout, call).await?;
         if status.is_success() {
             Ok((body, warnings))
         } else {
-            Err(status_error(status, request.verb, &wire.path, &body))
+            Err(status_error(status, request.verb, &http_request.path, &body))
         }
     }
 }
 
-async fn with_timeout<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    match tokio::time::timeout(limit, call).await {
+async fn with_timeout<T>(timeout: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    match tokio::time::timeout(timeout, call).await {
         Ok(result) => result,
-        Err(_) => Err(Error::unreachable("the API server", format!("no response within {} s", limit.as_secs()))),
+        Err(_) => Err(Error::unreachable("the API server", format!("no response within {} s", timeout.as_secs()))),
     }
 }
 
@@ -210,7 +214,7 @@ struct HttpRequest {
 }
 
 impl HttpRequest {
-    fn of(request: &Request) -> Result<Self, Error> {
+    fn new(request: &Request) -> Result<Self, Error> {
         let method = match request.verb {
             "create" => Method::POST,
             "update" => Method::PUT,
@@ -228,7 +232,7 @@ impl HttpRequest {
                 Some(("application/json", Bytes::from(body)))
             }
         } else {
-            query(&mut path, &request.options, request.verb == "watch");
+            append_query(&mut path, &request.options, request.verb == "watch");
             (!request.body.is_empty()).then(|| (request.content_type, request.body.clone()))
         };
         let accept = match (request.metadata_only, request.verb) {
@@ -252,20 +256,20 @@ fn path(request: &Request) -> String {
     for part in [&request.name, &request.subresource] {
         if !part.is_empty() {
             path.push('/');
-            path.extend(utf8_percent_encode(part, QUERY));
+            path.extend(utf8_percent_encode(part, ESCAPED));
         }
     }
     path
 }
 
-fn query(path: &mut String, options: &Value, watch: bool) {
+fn append_query(path: &mut String, options: &Value, watch: bool) {
     let mut separator = '?';
     let mut add = |name: &str, value: &str| {
         path.push(separator);
         separator = '&';
         path.push_str(name);
         path.push('=');
-        path.extend(utf8_percent_encode(value, QUERY));
+        path.extend(utf8_percent_encode(value, ESCAPED));
     };
     if watch {
         add("watch", "true");
@@ -305,15 +309,15 @@ struct RawWatchEvent<'a> {
 }
 
 impl Transport for Rest {
-    fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Answer> {
+    fn call<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, Response> {
         Box::pin(async move {
             let (body, warnings) = self.exchange(request, trace).await?;
             let revision = deep::from_slice::<MetaObject>(&body).map_or(0, |o| o.revision());
-            Ok(Answer { body, revision, warnings, cause: Cause::default() })
+            Ok(Response { body, revision, warnings, cause: Cause::default() })
         })
     }
 
-    fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> Reply<'a, Listed> {
+    fn list<'a>(&'a self, request: &'a Request, trace: Option<TraceParent>) -> ResponseFuture<'a, ListResponse> {
         Box::pin(async move {
             let (body, _) = self.exchange(request, trace).await?;
             let list: RawList<'_> = deep::from_slice(&body).map_err(|e| Error::decode("list", e))?;
@@ -322,7 +326,7 @@ impl Transport for Rest {
                 .into_iter()
                 .map(|raw| Item { object: body.slice_ref(raw.get().as_bytes()), cause: Cause::default() })
                 .collect();
-            Ok(Listed {
+            Ok(ListResponse {
                 items,
                 revision: list.metadata.resource_version.parse().unwrap_or(0),
                 continue_token: list.metadata.continue_token,
@@ -331,19 +335,22 @@ impl Transport for Rest {
         })
     }
 
-    fn watch<'a>(&'a self, request: &'a Request) -> Reply<'a, WatchStream> {
+    fn watch<'a>(&'a self, request: &'a Request) -> ResponseFuture<'a, WatchStream> {
         Box::pin(async move {
-            let wire = HttpRequest::of(request)?;
-            let response =
-                with_timeout(CALL_TIMEOUT, self.send(wire.method, &wire.path, wire.accept, None, None)).await?;
+            let http_request = HttpRequest::new(request)?;
+            let response = with_timeout(
+                CALL_TIMEOUT,
+                self.send(http_request.method, &http_request.path, http_request.accept, None, None),
+            )
+            .await?;
             if !response.status().is_success() {
                 let (status, body, _) = with_timeout(CALL_TIMEOUT, self.read(response)).await?;
-                return Err(status_error(status, "watch", &wire.path, &body));
+                return Err(status_error(status, "watch", &http_request.path, &body));
             }
-            let (send, events) = mpsc::channel(BUFFERED_EVENTS);
+            let (sender, events) = mpsc::channel(BUFFERED_EVENTS);
             // A panic is logged and ends the stream, and its reader opens another.
             let tasks = Tasks::new(CancellationToken::new());
-            let reader = tasks.spawn("watch", OnPanic::Log, read_watch(response.into_body(), send));
+            let reader = tasks.spawn("watch", OnPanic::Log, read_watch(response.into_body(), sender));
             Ok(WatchStream { events, progress: None, _guard: Some(Box::new(AbortOnDrop(reader))) })
         })
     }
@@ -363,13 +370,13 @@ impl Drop for AbortOnDrop {
 }
 
 /// Reads events until the server or the reader ends the watch.
-async fn read_watch(mut body: Incoming, send: mpsc::Sender<Result<RawEvent, Error>>) {
+async fn read_watch(mut body: Incoming, sender: mpsc::Sender<Result<RawEvent, Error>>) {
     let mut lines = Lines::default();
     loop {
         while let Some(line) = lines.next() {
             let event = parse_event(&line);
-            let last = event.is_err();
-            if send.send(event).await.is_err() || last {
+            let is_last = event.is_err();
+            if sender.send(event).await.is_err() || is_last {
                 return;
             }
         }
@@ -377,11 +384,11 @@ async fn read_watch(mut body: Incoming, send: mpsc::Sender<Result<RawEvent, Erro
             Ok(Some(Ok(frame))) => frame,
             Ok(None) => return,
             Ok(Some(Err(error))) => {
-                let _ = send.send(Err(Error::disconnected(error))).await;
+                let _ = sender.send(Err(Error::disconnected(error))).await;
                 return;
             }
             Err(_) => {
-                let _ = send.send(Err(Error::disconnected("the watch was idle for too long"))).await;
+                let _ = sender.send(Err(Error::disconnected("the watch was idle for too long"))).await;
                 return;
             }
         };
@@ -423,12 +430,12 @@ mod tests {
         let mut request = Request::new("patch", &ApiResource::of::<Deployment>(), "default", "web");
         request.subresource = "status".into();
         request.options = json!({"fieldManager": "a b", "force": true, "dryRun": ["All"]});
-        let wire = HttpRequest::of(&request).unwrap();
+        let http_request = HttpRequest::new(&request).unwrap();
         assert_eq!(
-            wire.path,
+            http_request.path,
             "/apis/apps/v1/namespaces/default/deployments/web/status?dryRun=All&fieldManager=a%20b&force=true"
         );
-        assert_eq!(wire.method, Method::PATCH);
+        assert_eq!(http_request.method, Method::PATCH);
     }
 
     #[test]

@@ -4,24 +4,24 @@ use jiff::Timestamp;
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{is_command_error, logs, probe_failure, spec_of, statuses};
+use super::containers::{container_spec, is_command_error, logs_command, probe_failure, statuses};
 use super::handlers;
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::text::{between, count};
 
 /// After this many seconds of running, the kubelet resets a container's backoff.
-const STABLE_AFTER: i64 = 600;
+const STABLE_AFTER_SECS: i64 = 600;
 /// The number of restarts that a ready container may have and still count as healthy.
 const TOLERATED_RESTARTS: i64 = 1;
 /// Run times vary, so the next exit is expected within this multiple of the average.
 const RUN_TIME_FACTOR: i64 = 3;
 /// The default grace period in seconds, and how much later the kubelet may observe the exit.
-const GRACE: i64 = 30;
+const DEFAULT_GRACE_SECS: i64 = 30;
 const OBSERVATION_SLACK: i64 = 10;
 /// The exit codes of SIGKILL and SIGTERM.
-const KILLED: [i64; 2] = [137, 143];
+const SIGNAL_EXIT_CODES: [i64; 2] = [137, 143];
 /// The reason of an exit that the kubelet did not observe, as after a reboot.
 const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 
@@ -35,12 +35,12 @@ struct Exit<'a> {
 }
 
 impl<'a> Exit<'a> {
-    fn read(status: &'a Value, state: &str) -> Option<Self> {
-        let ended = &status[state]["terminated"];
-        let text = |field: &str| ended[field].as_str().unwrap_or_default();
-        ended.is_object().then(|| Self {
+    fn parse(status: &'a Value, state: &str) -> Option<Self> {
+        let terminated = &status[state]["terminated"];
+        let text = |field: &str| terminated[field].as_str().unwrap_or_default();
+        terminated.is_object().then(|| Self {
             container: status["name"].as_str().unwrap_or_default(),
-            code: ended["exitCode"].as_i64().unwrap_or_default(),
+            code: terminated["exitCode"].as_i64().unwrap_or_default(),
             reason: text("reason"),
             message: text("message"),
             at: time::parse(text("finishedAt")).ok(),
@@ -55,30 +55,30 @@ impl<'a> Exit<'a> {
     /// Whether this exit no longer explains the container that has run since `started`: it was a start failure, or a
     /// single exit and the readiness probe now fails.
     fn is_obsolete(&self, facts: &Facts, pod: &Object, restarts: i64, started: Timestamp) -> bool {
-        let failure = probe_failure(facts, pod, self.container, "readiness").and_then(Object::event_last);
+        let failure = probe_failure(facts, pod, self.container, "readiness").and_then(Object::event_last_seen);
         !self.ran() || restarts <= TOLERATED_RESTARTS && failure.is_some_and(|at| at >= started)
     }
 
     /// Whether a long-running container is likely to be OOM-killed again: it has restarted more than once, and has not
     /// outlived its usual run time.
-    fn recurs(&self, facts: &Facts, pod: &Object, restarts: i64, started: Timestamp) -> bool {
-        let Some((created, ended)) = pod.created().zip(self.at) else { return false };
-        let age = ended.duration_since(created).as_secs();
+    fn is_recurring_oom(&self, facts: &Facts, pod: &Object, restarts: i64, started: Timestamp) -> bool {
+        let Some((created, exited_at)) = pod.created().zip(self.at) else { return false };
+        let age = exited_at.duration_since(created).as_secs();
         self.reason == "OOMKilled"
             && restarts > TOLERATED_RESTARTS
             && facts.age(started) * restarts <= RUN_TIME_FACTOR * age
     }
 
     /// The diagnosis of this exit, for a container with this restart count.
-    fn answer(&self, pod: &Object, restarts: i64) -> Answer {
+    fn to_diagnosis(&self, pod: &Object, restarts: i64) -> Diagnosis {
         let Self { container, code, reason, message, at } = self;
-        let again = match usize::try_from(restarts) {
+        let restart_note = match usize::try_from(restarts) {
             Ok(0) | Err(_) => String::new(),
             Ok(restarts) => format!(", and was restarted {}", count(restarts, "time")),
         };
         let detail = if message.is_empty() { String::new() } else { format!(": {}", message.trim()) };
-        let (component, word, what) = match *reason {
-            "OOMKilled" => (Component::Workload, "OOMKilled", out_of_memory(pod, container)),
+        let (component, reason_name, outcome) = match *reason {
+            "OOMKilled" => (Component::Workload, "OOMKilled", describe_oom(pod, container)),
             "StartError" | "ContainerCannotRun" if !is_command_error(message) => {
                 (Component::Runtime, *reason, "could not be started by the runtime".to_owned())
             }
@@ -91,26 +91,29 @@ impl<'a> Exit<'a> {
                 format!("terminated with exit code {code}"),
             ),
         };
-        let answer =
-            Answer::new(component, word, format!("Container {container} of {pod} {what}{again}{detail}")).since(*at);
-        let ended = format!("{reason}, exit code {code}");
-        let answer = answer.field(pod, &format!("status.containerStatuses[{container}]"), ended);
+        let diagnosis = Diagnosis::new(
+            component,
+            reason_name,
+            format!("Container {container} of {pod} {outcome}{restart_note}{detail}"),
+        )
+        .since(*at);
+        let state = format!("{reason}, exit code {code}");
+        let diagnosis = diagnosis.field(pod, &format!("status.containerStatuses[{container}]"), state);
         let previous = if restarts > 0 { " --previous" } else { "" };
         match *reason {
-            "OOMKilled" => {
-                answer.next("raise resources.limits.memory and requests.memory, or reduce the container's memory use")
-            }
+            "OOMKilled" => diagnosis
+                .next("raise resources.limits.memory and requests.memory, or reduce the container's memory use"),
             // A container that never ran has no log.
-            _ if !self.ran() => answer,
-            _ => answer.next(logs(pod, container, previous)),
+            _ if !self.ran() => diagnosis,
+            _ => diagnosis.next(logs_command(pod, container, previous)),
         }
     }
 }
 
 /// Names the limit that an OOM-killed container ran into.
-fn out_of_memory(pod: &Object, container: &str) -> String {
-    let own = spec_of(pod, container)["resources"]["limits"]["memory"].as_str();
-    match (own, pod.at("/spec/resources/limits/memory").as_str()) {
+fn describe_oom(pod: &Object, container: &str) -> String {
+    let container_limit = container_spec(pod, container)["resources"]["limits"]["memory"].as_str();
+    match (container_limit, pod.at("/spec/resources/limits/memory").as_str()) {
         (Some(limit), _) => format!("was killed because it used more memory than its limit of {limit}"),
         (None, Some(limit)) => format!("was killed because the Pod used more memory than its limit of {limit}"),
         (None, None) => "has no memory limit and was killed because its node ran out of memory".to_owned(),
@@ -118,69 +121,72 @@ fn out_of_memory(pod: &Object, container: &str) -> String {
 }
 
 /// A container has exited and is waiting to restart, or has restarted recently.
-pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     statuses(pod).find_map(|status| {
         let restarts = status["restartCount"].as_i64().unwrap_or_default();
-        let now = Exit::read(status, "state").filter(|exit| exit.code != 0);
-        let exit = now.or_else(|| Exit::read(status, "lastState")).filter(|exit| exit.reason != STATUS_UNKNOWN)?;
+        let current = Exit::parse(status, "state").filter(|exit| exit.code != 0);
+        let exit = current.or_else(|| Exit::parse(status, "lastState")).filter(|exit| exit.reason != STATUS_UNKNOWN)?;
         let started = status["state"]["running"]["startedAt"].as_str().and_then(|at| time::parse(at).ok());
         let is_done = status["state"]["terminated"]["exitCode"] == 0;
         if is_done {
             return None;
         }
-        if let Some(started) = started.filter(|at| facts.age(*at) > STABLE_AFTER) {
-            return exit.recurs(facts, pod, restarts, started).then(|| exit.answer(pod, restarts));
+        if let Some(started) = started.filter(|at| facts.age(*at) > STABLE_AFTER_SECS) {
+            return exit.is_recurring_oom(facts, pod, restarts, started).then(|| exit.to_diagnosis(pod, restarts));
         }
         let has_recovered = status["ready"] == true && restarts <= TOLERATED_RESTARTS
             || started.is_some_and(|started| exit.is_obsolete(facts, pod, restarts, started));
-        killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.answer(pod, restarts)))
+        diagnose_killed(facts, pod, &exit).or_else(|| (!has_recovered).then(|| exit.to_diagnosis(pod, restarts)))
     })
 }
 
 /// The kubelet killed the container because its postStart hook or a probe failed.
-fn killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Answer> {
+fn diagnose_killed(facts: &Facts, pod: &Object, exit: &Exit<'_>) -> Option<Diagnosis> {
     if exit.reason == "OOMKilled" {
         return None;
     }
-    let grace = pod.number("/spec/terminationGracePeriodSeconds").unwrap_or(GRACE);
+    let grace = pod.number("/spec/terminationGracePeriodSeconds").unwrap_or(DEFAULT_GRACE_SECS);
     // An older event belongs to another exit. But kubelets throttle repeated events, so it still explains an exit by
     // signal.
-    let longest = if KILLED.contains(&exit.code) { i64::MAX } else { grace + OBSERVATION_SLACK };
-    let is_of_exit = |event: &Object| {
-        let took = exit.at.zip(event.event_last()).map(|(ended, reported)| ended.duration_since(reported).as_secs());
-        took.is_some_and(|seconds| (-1..=longest).contains(&seconds))
+    let max_delay = if SIGNAL_EXIT_CODES.contains(&exit.code) { i64::MAX } else { grace + OBSERVATION_SLACK };
+    let explains_exit = |event: &Object| {
+        let delay = exit
+            .at
+            .zip(event.event_last_seen())
+            .map(|(exited_at, reported)| exited_at.duration_since(reported).as_secs());
+        delay.is_some_and(|seconds| (-1..=max_delay).contains(&seconds))
     };
-    if let Some(answer) = handlers::post_start_failed(facts, pod, exit.container, is_of_exit) {
-        return Some(answer);
+    if let Some(diagnosis) = handlers::post_start_failed(facts, pod, exit.container, explains_exit) {
+        return Some(diagnosis);
     }
     // `Container c failed liveness probe, will be restarted`.
     let probe = |event: &'_ Object| between(event.note(), " failed ", " probe").map(str::to_owned);
-    let is_its = |event: &Object| between(event.note(), "Container ", " failed ") == Some(exit.container);
+    let is_for_container = |event: &Object| between(event.note(), "Container ", " failed ") == Some(exit.container);
     let (event, probe) = facts
         .events(pod, &["Killing"])
-        .filter(|event| is_its(event) && is_of_exit(event))
+        .filter(|event| is_for_container(event) && explains_exit(event))
         .find_map(|event| Some((event, probe(event)?)))?;
-    let why = probe_failure(facts, pod, exit.container, &probe);
-    let detail = why.map(|event| format!(": {}", event.note())).unwrap_or_default();
+    let failure = probe_failure(facts, pod, exit.container, &probe);
+    let detail = failure.map(|event| format!(": {}", event.note())).unwrap_or_default();
     let outcome = if pod.text("/status/phase") == "Failed" { "was killed" } else { "keeps restarting" };
-    let described = handlers::probe(pod, exit.container, &probe);
-    let sentence = format!("Container {} of {pod} {outcome} because its {described} fails{detail}", exit.container);
-    let answer = Answer::new(Component::Workload, "Unhealthy", sentence).event(event);
-    let answer = why.into_iter().fold(answer, Answer::event);
-    let answer = handlers::advise(answer, pod, exit.container, &probe, &detail);
+    let description = handlers::describe_probe(pod, exit.container, &probe);
+    let sentence = format!("Container {} of {pod} {outcome} because its {description} fails{detail}", exit.container);
+    let diagnosis = Diagnosis::new(Component::Workload, "Unhealthy", sentence).event(event);
+    let diagnosis = failure.into_iter().fold(diagnosis, Diagnosis::event);
+    let diagnosis = handlers::add_probe_advice(diagnosis, pod, exit.container, &probe, &detail);
     Some(
-        answer
+        diagnosis
             .next(format!("check the {probe} probe's settings and that the application responds in time"))
-            .next(logs(pod, exit.container, " --previous")),
+            .next(logs_command(pod, exit.container, " --previous")),
     )
 }
 
 /// Describes the past restarts of a healthy Pod.
-pub(crate) fn history(pod: &Object) -> String {
+pub(crate) fn restart_note(pod: &Object) -> String {
     let restarted = statuses(pod).filter_map(|status| {
         let restarts = usize::try_from(status["restartCount"].as_i64()?).ok().filter(|restarts| *restarts > 0)?;
         let name = status["name"].as_str().unwrap_or_default();
-        let last = Exit::read(status, "lastState").map(|exit| {
+        let last = Exit::parse(status, "lastState").map(|exit| {
             let at = exit.at.map(|at| format!(" at {}", time::format(at))).unwrap_or_default();
             format!(", the last time after {}, exit code {}{at}", exit.reason, exit.code)
         });
@@ -190,10 +196,10 @@ pub(crate) fn history(pod: &Object) -> String {
 }
 
 /// The exit that made the Pod fail.
-pub(super) fn ended(facts: &Facts, pod: &Object) -> Option<Answer> {
-    let exits = statuses(pod).filter_map(|status| Exit::read(status, "state"));
+pub(super) fn diagnose_failure(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    let exits = statuses(pod).filter_map(|status| Exit::parse(status, "state"));
     exits
         .into_iter()
         .find(|exit| exit.code != 0)
-        .map(|exit| killed(facts, pod, &exit).unwrap_or_else(|| exit.answer(pod, 0)))
+        .map(|exit| diagnose_killed(facts, pod, &exit).unwrap_or_else(|| exit.to_diagnosis(pod, 0)))
 }

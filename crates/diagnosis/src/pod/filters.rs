@@ -45,19 +45,19 @@ const PLACEMENT: [(&str, &str); 5] = [
 
 impl<'a> FilterResults<'a> {
     /// Reads the message of `FailedScheduling` or of the condition PodScheduled.
-    pub(super) fn read(message: &'a str) -> Option<Self> {
+    pub(super) fn parse(message: &'a str) -> Option<Self> {
         let (head, rest) = message.split_once(" nodes are available: ")?;
         let nodes = head.rsplit('/').next()?.trim().parse().ok()?;
         let filters = rest.split_once(" preemption:").map_or(rest, |(filters, _)| filters);
         let filters = filters.trim_end_matches(" not found").trim_end_matches('.');
-        let one = |part: &'a str| match part.split_once(' ') {
+        let parse_part = |part: &'a str| match part.split_once(' ') {
             Some((count, reason)) if count.parse::<usize>().is_ok() => (count.parse().unwrap_or(nodes), reason),
             // A reason that applies to the whole cluster has no count.
             _ => (nodes, part),
         };
         let mut reasons: Vec<(usize, &str)> = Vec::new();
         for part in filters.split(", ") {
-            let (count, reason) = one(part);
+            let (count, reason) = parse_part(part);
             // A taint's own text may hold commas.
             if !part.starts_with(|c: char| c.is_ascii_digit()) && !reasons.is_empty() {
                 continue;
@@ -72,14 +72,14 @@ impl<'a> FilterResults<'a> {
     pub(super) fn reason_name(&self) -> &'static str {
         self.reasons
             .first()
-            .and_then(|(_, reason)| known().nth(rank(reason)))
+            .and_then(|(_, reason)| known_messages().nth(rank(reason)))
             .map_or("Unschedulable", |(_, reason_name)| *reason_name)
     }
 
     /// Whether the Pod's volumes excluded every node.
-    pub(super) fn is_of_volumes(&self) -> bool {
-        let is = |reason: &str| VOLUMES.iter().any(|(mark, _)| reason.contains(mark));
-        !self.reasons.is_empty() && self.reasons.iter().all(|(_, reason)| is(reason))
+    pub(super) fn is_caused_by_volumes(&self) -> bool {
+        let is_volume_reason = |reason: &str| VOLUMES.iter().any(|(pattern, _)| reason.contains(pattern));
+        !self.reasons.is_empty() && self.reasons.iter().all(|(_, reason)| is_volume_reason(reason))
     }
 
     /// `2 of 3 nodes: Insufficient cpu; 1 of 3 nodes: …`
@@ -90,12 +90,12 @@ impl<'a> FilterResults<'a> {
 }
 
 /// All known messages, ordered by how likely the user has to act on them.
-fn known() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
+fn known_messages() -> impl Iterator<Item = &'static (&'static str, &'static str)> {
     RESOURCES.iter().chain(&VOLUMES).chain(&PLACEMENT)
 }
 
 fn rank(reason: &str) -> usize {
-    known().position(|(mark, _)| reason.contains(mark)).unwrap_or(usize::MAX)
+    known_messages().position(|(pattern, _)| reason.contains(pattern)).unwrap_or(usize::MAX)
 }
 
 #[cfg(test)]
@@ -148,21 +148,21 @@ mod tests {
             ),
         ];
         for (message, reason_name, summary) in cases {
-            let results = FilterResults::read(message).unwrap();
+            let results = FilterResults::parse(message).unwrap();
             assert_eq!((results.reason_name(), results.summary().as_str()), (reason_name, summary));
         }
-        assert_eq!(FilterResults::read("no nodes available to schedule pods"), None);
+        assert_eq!(FilterResults::parse("no nodes available to schedule pods"), None);
     }
 
     /// A volume that is pinned to one node is not the cause if the other node has a taint or too little CPU.
     #[test]
-    fn volumes_are_to_blame_if_they_keep_the_pod_off_every_node() {
+    fn volumes_are_the_cause_only_if_they_exclude_every_node() {
         for volume in ["had volume node affinity conflict", "didn't match PersistentVolume's node affinity"] {
             let all = format!("0/2 nodes are available: 2 node(s) {volume}.");
-            assert!(FilterResults::read(&all).unwrap().is_of_volumes(), "{all}");
+            assert!(FilterResults::parse(&all).unwrap().is_caused_by_volumes(), "{all}");
             let some = format!("0/2 nodes are available: 1 node(s) {volume}, 1 Insufficient cpu.");
-            let some = FilterResults::read(&some).unwrap();
-            assert_eq!((some.is_of_volumes(), some.reason_name()), (false, "InsufficientCPU"));
+            let some = FilterResults::parse(&some).unwrap();
+            assert_eq!((some.is_caused_by_volumes(), some.reason_name()), (false, "InsufficientCPU"));
         }
     }
 }

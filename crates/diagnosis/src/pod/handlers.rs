@@ -1,10 +1,10 @@
-//! Lifecycle hooks and probes: which one holds a container up, and what it runs.
+//! Lifecycle hooks and probes: which one blocks a container, and what it runs.
 
 use serde_json::Value;
 use trireme_machinery::time;
 
-use super::containers::{logs, spec_of, statuses};
-use crate::answer::{Answer, Component};
+use super::containers::{container_spec, logs_command, statuses};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::text::quoted;
@@ -12,8 +12,8 @@ use crate::text::quoted;
 /// What a hook or probe does, such as `HTTP GET /healthz on port 8080`.
 fn describe(handler: &Value) -> Option<String> {
     if let Some(command) = handler["exec"]["command"].as_array() {
-        let words: Vec<String> = command.iter().filter_map(Value::as_str).map(quoted).collect();
-        return Some(format!("exec {}", words.join(" ")));
+        let args: Vec<String> = command.iter().filter_map(Value::as_str).map(quoted).collect();
+        return Some(format!("exec {}", args.join(" ")));
     }
     if let Some(seconds) = handler["sleep"]["seconds"].as_i64() {
         return Some(format!("sleep for {seconds} s"));
@@ -34,7 +34,7 @@ fn port(handler: &Value) -> Option<&Value> {
 }
 
 /// `name`, followed by what the handler does if that is known.
-fn labelled(name: String, handler: &Value) -> String {
+fn with_action(name: String, handler: &Value) -> String {
     match describe(handler) {
         Some(action) => format!("{name} ({action})"),
         None => name,
@@ -42,52 +42,59 @@ fn labelled(name: String, handler: &Value) -> String {
 }
 
 /// `postStart hook (exec ./init.sh)`, if the container has that hook.
-pub(super) fn hook(pod: &Object, container: &str, hook: &str) -> Option<String> {
-    let handler = &spec_of(pod, container)["lifecycle"][hook];
-    handler.is_object().then(|| labelled(format!("{hook} hook"), handler))
+pub(super) fn describe_hook(pod: &Object, container: &str, kind: &str) -> Option<String> {
+    let handler = &container_spec(pod, container)["lifecycle"][kind];
+    handler.is_object().then(|| with_action(format!("{kind} hook"), handler))
 }
 
 /// `liveness probe (TCP connection on port 80)`.
-pub(super) fn probe(pod: &Object, container: &str, kind: &str) -> String {
-    labelled(format!("{kind} probe"), &spec_of(pod, container)[format!("{kind}Probe")])
+pub(super) fn describe_probe(pod: &Object, container: &str, kind: &str) -> String {
+    with_action(format!("{kind} probe"), &container_spec(pod, container)[format!("{kind}Probe")])
 }
 
 /// Adds the settings of a failing probe that are the likely cause. `failure` is the kubelet's message, if there is one.
-pub(super) fn advise(answer: Answer, pod: &Object, container: &str, kind: &str, failure: &str) -> Answer {
-    let spec = spec_of(pod, container);
+pub(super) fn add_probe_advice(
+    diagnosis: Diagnosis,
+    pod: &Object,
+    container: &str,
+    kind: &str,
+    failure: &str,
+) -> Diagnosis {
+    let spec = container_spec(pod, container);
     let (probe, ports) = (&spec[format!("{kind}Probe")], spec["ports"].as_array().map_or(&[][..], Vec::as_slice));
-    if ["deadline exceeded", "timed out", "imeout"].iter().any(|word| failure.contains(word)) {
+    if ["deadline exceeded", "timed out", "imeout"].iter().any(|pattern| failure.contains(pattern)) {
         let seconds = probe["timeoutSeconds"].as_i64().unwrap_or(1);
-        return answer.next(format!("the probe gives up after {seconds} s: raise {kind}Probe.timeoutSeconds"));
+        return diagnosis.next(format!("the probe gives up after {seconds} s: raise {kind}Probe.timeoutSeconds"));
     }
-    let Some(port) = port(probe) else { return answer };
+    let Some(port) = port(probe) else { return diagnosis };
     if ports.iter().any(|declared| declared["containerPort"] == *port || declared["name"] == *port) {
-        return answer;
+        return diagnosis;
     }
     let declared: Vec<String> = ports.iter().map(|declared| declared["containerPort"].to_string()).collect();
     if port.is_string() {
-        answer.next(format!("the container has no port named {port}: correct the port of {kind}Probe"))
+        diagnosis.next(format!("the container has no port named {port}: correct the port of {kind}Probe"))
     } else if failure.contains("refused") && !declared.is_empty() {
-        answer.next(format!("the probe uses port {port}, but the container declares {}", declared.join(", ")))
+        diagnosis.next(format!("the probe uses port {port}, but the container declares {}", declared.join(", ")))
     } else {
-        answer
+        diagnosis
     }
 }
 
 /// A container has started, but is not reported as running because its postStart hook has not returned.
-pub(super) fn post_start_pending(facts: &Facts, pod: &Object) -> Option<Answer> {
+pub(super) fn post_start_pending(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     statuses(pod).filter(|status| !status["state"]["running"].is_object()).find_map(|status| {
         let name = status["name"].as_str()?;
-        let hook = hook(pod, name, "postStart")?;
+        let hook = describe_hook(pod, name, "postStart")?;
         let started = facts.events(pod, &["Started"]).filter(|event| event.event_container() == Some(name));
-        let started = started.max_by_key(|event| event.event_last())?;
+        let started = started.max_by_key(|event| event.event_last_seen())?;
         let exit = |state: &str| time::parse(status[state]["terminated"]["finishedAt"].as_str()?).ok();
-        if exit("state").or_else(|| exit("lastState")) >= started.event_last() {
+        if exit("state").or_else(|| exit("lastState")) >= started.event_last_seen() {
             return None;
         }
         let sentence = format!("Container {name} of {pod} has started, but its {hook} has not finished.");
-        let answer = Answer::new(Component::Workload, "PostStartHookRunning", sentence).since(started.event_last());
-        Some(answer.event(started).next("make the hook return: it has no timeout, and later containers wait for it"))
+        let diagnosis =
+            Diagnosis::new(Component::Workload, "PostStartHookRunning", sentence).since(started.event_last_seen());
+        Some(diagnosis.event(started).next("make the hook return: it has no timeout, and later containers wait for it"))
     })
 }
 
@@ -97,13 +104,17 @@ pub(super) fn post_start_failed(
     pod: &Object,
     container: &str,
     is_recent: impl Fn(&Object) -> bool,
-) -> Option<Answer> {
-    let hook = hook(pod, container, "postStart")?;
+) -> Option<Diagnosis> {
+    let hook = describe_hook(pod, container, "postStart")?;
     let mut failures = facts.events(pod, &["FailedPostStartHook"]);
     let event = failures.find(|event| event.event_container() == Some(container) && is_recent(event))?;
     let sentence = format!("Container {container} of {pod} was killed because its {hook} fails.");
-    let answer = Answer::new(Component::Workload, "PostStartHookError", sentence).event(event);
-    Some(answer.next("correct the hook; the kubelet log has its output").next(logs(pod, container, " --previous")))
+    let diagnosis = Diagnosis::new(Component::Workload, "PostStartHookError", sentence).event(event);
+    Some(diagnosis.next("correct the hook; the kubelet log has its output").next(logs_command(
+        pod,
+        container,
+        " --previous",
+    )))
 }
 
 /// A sentence about the preStop hook of a container that is still running in a terminating Pod, or nothing.
@@ -111,7 +122,7 @@ pub(crate) fn pre_stop_note(pod: &Object) -> String {
     let mut running = statuses(pod).filter(|status| status["state"]["running"].is_object());
     let note = running.find_map(|status| {
         let name = status["name"].as_str()?;
-        Some(format!(" Container {name} gets its stop signal only after its {}.", hook(pod, name, "preStop")?))
+        Some(format!(" Container {name} gets its stop signal only after its {}.", describe_hook(pod, name, "preStop")?))
     });
     note.unwrap_or_default()
 }

@@ -3,11 +3,12 @@
 use serde_json::Value;
 use trireme_machinery::resources;
 
-use crate::answer::Answer;
+use crate::diagnosis::Diagnosis;
 use crate::facts::Facts;
-use crate::object::{Object, named};
+use crate::object::{Object, display_name};
 
-/// Whether the diagnosis would improve with [`Facts::other_pods`], because a Pod lacks a host port or was rejected for room.
+/// Whether the diagnosis would improve with [`Facts::other_pods`], because a Pod lacks a host port or was rejected for
+/// lack of resources.
 #[must_use]
 pub fn needs_other_pods(facts: &Facts) -> bool {
     facts.all("Pod").any(|pod| {
@@ -46,24 +47,24 @@ fn conflicts(a: &Value, b: &Value) -> bool {
 }
 
 /// Adds the host port that is taken, and the Pod that has it if it is visible.
-pub(super) fn port_holder(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
+pub(super) fn add_port_holder(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
     let holder = |port| neighbors(facts, pod).find(|other| host_ports(other).any(|used| conflicts(port, used)));
     let cause = match host_ports(pod).find_map(|port| Some((port, holder(port)?))) {
         Some((port, other)) => {
-            let (name, node) = (named("Pod", other.namespace(), other.name()), other.text("/spec/nodeName"));
+            let (name, node) = (display_name("Pod", other.namespace(), other.name()), other.text("/spec/nodeName"));
             format!("Host port {} on {node} is used by {name}.", port_name(port))
         }
-        None if host_ports(pod).next().is_none() => return answer,
+        None if host_ports(pod).next().is_none() => return diagnosis,
         None => format!("It needs host port {}.", host_ports(pod).map(port_name).collect::<Vec<_>>().join(", ")),
     };
-    answer.because(&cause).next("use another hostPort, or expose the Pod with a Service instead")
+    diagnosis.because(&cause).next("use another hostPort, or expose the Pod with a Service instead")
 }
 
 /// Adds the Pod that requests the most of a resource on the Pod's node.
-pub(super) fn largest_user(facts: &Facts, pod: &Object, resource: &str, answer: Answer) -> Answer {
+pub(super) fn add_largest_request(facts: &Facts, pod: &Object, resource: &str, diagnosis: Diagnosis) -> Diagnosis {
     let request = |other: &Object| resources::of_pod_with_overhead(other.at("/spec"), "requests").remove(resource);
     let requests = neighbors(facts, pod).filter_map(|other| Some((request(other)?, other)));
-    let Some((amount, other)) = requests.max_by(|(a, _), (b, _)| a.cmp(b)) else { return answer };
-    let name = named("Pod", other.namespace(), other.name());
-    answer.because(&format!("The largest request for {resource} on that node is {amount}, by {name}."))
+    let Some((amount, other)) = requests.max_by(|(a, _), (b, _)| a.cmp(b)) else { return diagnosis };
+    let name = display_name("Pod", other.namespace(), other.name());
+    diagnosis.because(&format!("The largest request for {resource} on that node is {amount}, by {name}."))
 }

@@ -1,8 +1,8 @@
-//! The steps between scheduling and the first container: volumes, the sandbox, its network and images. Their failures are
-//! in the kubelet's events.
+//! The steps between scheduling and the first container: volumes, the sandbox, its network and images. Their failures
+//! are in the kubelet's events.
 
 use super::containers::{is_being_created, statuses};
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
 use crate::text::between;
@@ -25,63 +25,67 @@ const FAILURES: [(&str, Component); 9] = [
 const PAST_SETUP: [&str; 4] = ["Pulling", "Pulled", "Created", "Started"];
 
 /// No container has started yet.
-pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if has_started(pod) {
         return None;
     }
     let reasons = FAILURES.map(|(reason, _)| reason);
-    let past_setup = facts.event(pod, &PAST_SETUP).and_then(Object::event_last);
-    match facts.event(pod, &reasons).filter(|event| past_setup.is_none() || event.event_last() > past_setup) {
+    let past_setup = facts.latest_event(pod, &PAST_SETUP).and_then(Object::event_last_seen);
+    match facts.latest_event(pod, &reasons).filter(|event| past_setup.is_none() || event.event_last_seen() > past_setup)
+    {
         Some(event) => {
             // The kubelet's timeout is only the symptom of a failed attachment.
-            let cause = facts.event(pod, &["FailedAttachVolume"]).filter(|_| event.note().contains("VolumeAttachment"));
-            let answer = failed(pod, cause.unwrap_or(event));
+            let cause =
+                facts.latest_event(pod, &["FailedAttachVolume"]).filter(|_| event.note().contains("VolumeAttachment"));
+            let diagnosis = diagnose_failure(pod, cause.unwrap_or(event));
             // An unbound claim is a more specific cause than the mount failure.
-            let claim = claim::of_pod(facts, pod).filter(|_| answer.component == Component::Volume);
-            Some(claim.map_or(answer, |claim| claim.event(event)))
+            let claim = claim::diagnose_pod_claims(facts, pod).filter(|_| diagnosis.component == Component::Volume);
+            Some(claim.map_or(diagnosis, |claim| claim.event(event)))
         }
-        None => Some(pulling(facts, pod).unwrap_or_else(|| no_failure_reported(facts, pod))),
+        None => Some(diagnose_pulling(facts, pod).unwrap_or_else(|| no_failure_reported(facts, pod))),
     }
 }
 
 /// A container is waiting for an image pull. Others may already be running.
-pub(super) fn pulling(facts: &Facts, pod: &Object) -> Option<Answer> {
+pub(super) fn diagnose_pulling(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if !statuses(pod).any(is_being_created) && has_started(pod) {
         return None;
     }
-    let event = facts.event(pod, &["Pulling"])?;
+    let event = facts.latest_event(pod, &["Pulling"])?;
     let image = between(event.note(), "image \"", "\"")?;
-    let is_end =
-        |end: &Object| end.event_last() >= event.event_last() && between(end.note(), "image \"", "\"") == Some(image);
-    if facts.events(pod, &["Pulled", "Failed"]).any(is_end) {
+    let ends_pull = |end: &Object| {
+        end.event_last_seen() >= event.event_last_seen() && between(end.note(), "image \"", "\"") == Some(image)
+    };
+    if facts.events(pod, &["Pulled", "Failed"]).any(ends_pull) {
         return None;
     }
     let sentence = format!("{pod} is waiting for the image {image}, which its node is pulling.");
-    let answer = Answer::new(Component::Image, "Pulling", sentence).since(event.event_last()).event(event);
-    Some(answer.next("check the image size and the node's connection to the registry"))
+    let diagnosis = Diagnosis::new(Component::Image, "Pulling", sentence).since(event.event_last_seen()).event(event);
+    Some(diagnosis.next("check the image size and the node's connection to the registry"))
 }
 
 /// Whether any container has run or tried to.
 fn has_started(pod: &Object) -> bool {
-    let runs = pod.text("/status/phase") == "Running" && pod.list("/status/containerStatuses").is_empty();
-    runs || statuses(pod).any(|status| !is_being_created(status))
+    let is_running = pod.text("/status/phase") == "Running" && pod.list("/status/containerStatuses").is_empty();
+    is_running || statuses(pod).any(|status| !is_being_created(status))
 }
 
-fn failed(pod: &Object, event: &Object) -> Answer {
+fn diagnose_failure(pod: &Object, event: &Object) -> Diagnosis {
     let (reason, note) = (event.text("/reason"), event.note());
-    let known =
+    let default_component =
         FAILURES.iter().find(|(name, _)| *name == reason).map_or(Component::Kubelet, |(_, component)| *component);
-    let (component, what) = match known {
-        Component::Runtime => blame(note),
+    let (component, cause) = match default_component {
+        Component::Runtime => classify(note),
         Component::Volume => (Component::Volume, "a volume cannot be set up"),
         Component::Network => (Component::Network, "its node has no pod network"),
         other => (other, "its kubelet cannot prepare it"),
     };
-    let answer = Answer::new(component, reason, format!("{pod} cannot start because {what}: {note}")).event(event);
+    let diagnosis =
+        Diagnosis::new(component, reason, format!("{pod} cannot start because {cause}: {note}")).event(event);
     match component {
-        Component::Volume => answer.next(volume_advice(note)),
-        Component::Network => answer.next("check the network plugin's configuration and log on the Pod's node"),
-        _ => answer,
+        Component::Volume => diagnosis.next(volume_advice(note)),
+        Component::Network => diagnosis.next("check the network plugin's configuration and log on the Pod's node"),
+        _ => diagnosis,
     }
 }
 
@@ -96,13 +100,13 @@ fn volume_advice(note: &str) -> &'static str {
         ("AttachVolume.Attach", "check the log of the CSI driver's controller plugin"),
         ("rpc error", "check the log of the CSI driver's node plugin on the Pod's node"),
     ];
-    let known = causes.into_iter().find(|(text, _)| note.contains(text));
-    known.map_or("check that the volume's source and keys exist in the Pod's namespace", |(_, advice)| advice)
+    let matched = causes.into_iter().find(|(text, _)| note.contains(text));
+    matched.map_or("check that the volume's source and keys exist in the Pod's namespace", |(_, advice)| advice)
 }
 
 /// The component behind a failure to create the sandbox.
-fn blame(note: &str) -> (Component, &'static str) {
-    let mentions = |words: &[&str]| words.iter().any(|word| note.contains(word));
+fn classify(note: &str) -> (Component, &'static str) {
+    let mentions = |patterns: &[&str]| patterns.iter().any(|pattern| note.contains(pattern));
     if mentions(&["sandbox image", "failed to pull image", "pause image"]) {
         (Component::Image, "its sandbox image is not available")
     } else if mentions(&[
@@ -120,7 +124,7 @@ fn blame(note: &str) -> (Component, &'static str) {
 }
 
 /// The kubelet has reported no failure yet.
-fn no_failure_reported(facts: &Facts, pod: &Object) -> Answer {
+fn no_failure_reported(facts: &Facts, pod: &Object) -> Diagnosis {
     let scheduled = pod.condition("PodScheduled").and_then(|condition| condition.since).or_else(|| pod.created());
     let node = pod.text("/spec/nodeName");
     let accepted = pod.time("/status/startTime").is_some();
@@ -128,12 +132,14 @@ fn no_failure_reported(facts: &Facts, pod: &Object) -> Answer {
         true => ("ContainerCreating", format!("The kubelet of {node} is setting {pod} up.")),
         false => ("NotStarted", format!("The kubelet of {node} has not started {pod} yet.")),
     };
-    if let Some(hidden) = calls::hidden(facts, "events", &sentence).filter(|_| !facts.knows("Event")) {
-        return hidden;
+    if let Some(forbidden) =
+        calls::diagnose_forbidden_list(facts, "events", &sentence).filter(|_| !facts.is_fully_listed("Event"))
+    {
+        return forbidden;
     }
-    let answer = Answer::new(Component::Kubelet, reason, sentence).since(scheduled);
-    let late = scheduled.is_some_and(|at| facts.age(at) > 60);
-    if late { answer.next(format!("check the kubelet log on {node}")) } else { answer }
+    let diagnosis = Diagnosis::new(Component::Kubelet, reason, sentence).since(scheduled);
+    let is_overdue = scheduled.is_some_and(|at| facts.age(at) > 60);
+    if is_overdue { diagnosis.next(format!("check the kubelet log on {node}")) } else { diagnosis }
 }
 
 #[cfg(test)]
@@ -142,7 +148,7 @@ mod tests {
 
     /// Errors of containerd and CRI-O as kubelets report them.
     #[test]
-    fn a_sandbox_fails_for_its_network_its_image_or_its_runtime() {
+    fn classifies_sandbox_errors() {
         let cases = [
             (
                 r#"failed to setup network for sandbox "ab": plugin type="bridge" failed (add): no room"#,
@@ -158,7 +164,7 @@ mod tests {
             ("context deadline exceeded", Component::Runtime),
         ];
         for (note, component) in cases {
-            assert_eq!(blame(note).0, component, "{note}");
+            assert_eq!(classify(note).0, component, "{note}");
         }
     }
 }

@@ -7,7 +7,7 @@ use trireme_machinery::placement::{Expression, NodeTerm, Taint};
 use trireme_machinery::resources;
 
 use super::filters::FilterResults;
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::{Condition, Object};
@@ -17,29 +17,29 @@ use crate::{claim, deletion, node};
 /// The taints of unhealthy nodes.
 const UNHEALTHY_TAINTS: [&str; 2] = ["node.kubernetes.io/unreachable", "node.kubernetes.io/not-ready"];
 
-pub(super) fn answer(facts: &Facts, pod: &Object) -> Option<Answer> {
+pub(super) fn diagnose(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
     if !pod.text("/spec/nodeName").is_empty() {
         return None;
     }
     if let Some(gate) = pod.list("/spec/schedulingGates").first() {
-        return Some(gated(pod, gate["name"].as_str().unwrap_or_default()));
+        return Some(diagnose_gated(pod, gate["name"].as_str().unwrap_or_default()));
     }
-    if let Some(answer) = claim::blocks_scheduling(facts, pod) {
-        return Some(answer);
+    if let Some(diagnosis) = claim::blocks_scheduling(facts, pod) {
+        return Some(diagnosis);
     }
     match pod.condition("PodScheduled").filter(|condition| condition.status == "False") {
-        Some(condition) => Some(unschedulable(facts, pod, &condition)),
-        None => Some(unprocessed(facts, pod)),
+        Some(condition) => Some(diagnose_unschedulable(facts, pod, &condition)),
+        None => Some(diagnose_unprocessed(facts, pod)),
     }
 }
 
-fn gated(pod: &Object, gate: &str) -> Answer {
+fn diagnose_gated(pod: &Object, gate: &str) -> Diagnosis {
     let sentence = format!("{pod} cannot be scheduled until its scheduling gate {gate} is removed.");
-    let answer = Answer::new(deletion::owner(gate), "SchedulingGated", sentence).since(pod.created());
-    answer.field(pod, "spec.schedulingGates", gate)
+    let diagnosis = Diagnosis::new(deletion::owner_component(gate), "SchedulingGated", sentence).since(pod.created());
+    diagnosis.field(pod, "spec.schedulingGates", gate)
 }
 
-fn unprocessed(facts: &Facts, pod: &Object) -> Answer {
+fn diagnose_unprocessed(facts: &Facts, pod: &Object) -> Diagnosis {
     let name = pod.text("/spec/schedulerName");
     let is_default = matches!(name, "" | "default-scheduler");
     let (reason, sentence) = match Leader::Scheduler.state(facts) {
@@ -52,53 +52,53 @@ fn unprocessed(facts: &Facts, pod: &Object) -> Answer {
         }
         _ => ("Pending", format!("{pod} is waiting for the scheduler, which has not processed it yet.")),
     };
-    let answer = Answer::new(Component::Scheduler, reason, sentence).since(pod.created());
-    let answer = answer.field(pod, "spec.nodeName", "not set, and there is no PodScheduled condition");
-    answer.next(if is_default {
+    let diagnosis = Diagnosis::new(Component::Scheduler, reason, sentence).since(pod.created());
+    let diagnosis = diagnosis.field(pod, "spec.nodeName", "not set, and there is no PodScheduled condition");
+    diagnosis.next(if is_default {
         "check that the scheduler is running".to_owned()
     } else {
         format!("check that {name} is running")
     })
 }
 
-fn unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Answer {
-    let with_condition = |answer: Answer| answer.condition(pod, condition);
-    let Some(results) = FilterResults::read(condition.message) else {
+fn diagnose_unschedulable(facts: &Facts, pod: &Object, condition: &Condition<'_>) -> Diagnosis {
+    let with_condition = |diagnosis: Diagnosis| diagnosis.condition(pod, condition);
+    let Some(results) = FilterResults::parse(condition.message) else {
         if condition.message.contains("no nodes available") {
             let sentence = format!("{pod} is waiting for a node: the cluster has none.");
-            return with_condition(Answer::new(Component::Node, "NoNodes", sentence).next("start a kubelet"));
+            return with_condition(Diagnosis::new(Component::Node, "NoNodes", sentence).next("start a kubelet"));
         }
         let reason = if condition.reason.is_empty() { "Unschedulable" } else { condition.reason };
         let sentence = format!("{pod} cannot be scheduled: {}", condition.message);
-        return with_condition(Answer::new(Component::Scheduler, reason, sentence));
+        return with_condition(Diagnosis::new(Component::Scheduler, reason, sentence));
     };
-    if results.is_of_volumes() {
-        return with_condition(claim::of_pod(facts, pod).unwrap_or_else(|| {
+    if results.is_caused_by_volumes() {
+        return with_condition(claim::diagnose_pod_claims(facts, pod).unwrap_or_else(|| {
             let sentence = format!("{pod} cannot be scheduled because of its volumes: {}.", results.summary());
-            Answer::new(Component::Volume, results.reason_name(), sentence)
+            Diagnosis::new(Component::Volume, results.reason_name(), sentence)
         }));
     }
     if let Some(unhealthy) = all_nodes_unhealthy(facts, pod) {
         return with_condition(unhealthy);
     }
     let sentence = format!("{pod} cannot be scheduled: {}.", results.summary());
-    let answer = with_condition(Answer::new(Component::Scheduler, results.reason_name(), sentence));
+    let diagnosis = with_condition(Diagnosis::new(Component::Scheduler, results.reason_name(), sentence));
     match results.reason_name() {
-        "InsufficientCPU" => compare_requests(facts, pod, answer, "cpu"),
-        "InsufficientMemory" => compare_requests(facts, pod, answer, "memory"),
-        "NodeAffinity" => missing_labels(facts, pod, answer),
-        "UntoleratedTaint" => tainted(facts, pod, answer),
-        "NodePorts" => super::neighbors::port_holder(facts, pod, answer),
-        "NodeUnschedulable" => answer.next("kubectl uncordon NODE"),
-        _ => answer,
+        "InsufficientCPU" => compare_requests(facts, pod, diagnosis, "cpu"),
+        "InsufficientMemory" => compare_requests(facts, pod, diagnosis, "memory"),
+        "NodeAffinity" => add_missing_labels(facts, pod, diagnosis),
+        "UntoleratedTaint" => add_untolerated_taints(facts, pod, diagnosis),
+        "NodePorts" => super::neighbors::add_port_holder(facts, pod, diagnosis),
+        "NodeUnschedulable" => diagnosis.next("kubectl uncordon NODE"),
+        _ => diagnosis,
     }
 }
 
 /// If every eligible node is unhealthy, that is the cause and the taint is only its symptom.
-fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Answer> {
-    let nodes: Vec<&Object> = facts.all("Node").filter(|node| fits(pod, node)).collect();
+fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Diagnosis> {
+    let nodes: Vec<&Object> = facts.all("Node").filter(|node| matches_node_affinity(pod, node)).collect();
     let is_unhealthy =
-        |node: &&Object| untolerated(pod, node).iter().any(|key| UNHEALTHY_TAINTS.contains(&key.as_str()));
+        |node: &&Object| untolerated_taints(pod, node).iter().any(|key| UNHEALTHY_TAINTS.contains(&key.as_str()));
     if !nodes.iter().all(is_unhealthy) {
         return None;
     }
@@ -106,38 +106,41 @@ fn all_nodes_unhealthy(facts: &Facts, pod: &Object) -> Option<Answer> {
 }
 
 /// Whether the node matches the Pod's node selector and required node affinity.
-fn fits(pod: &Object, node: &Object) -> bool {
+fn matches_node_affinity(pod: &Object, node: &Object) -> bool {
     let labels = node.labels();
-    let selected = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
-    let plain = labels.iter().map(|(k, v)| (k.clone(), v.as_str().unwrap_or_default().to_owned())).collect();
+    let selector = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
+    let label_map = labels.iter().map(|(k, v)| (k.clone(), v.as_str().unwrap_or_default().to_owned())).collect();
     let terms = "/spec/affinity/nodeAffinity/requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms";
     let terms = pod.list(terms);
-    selected.into_iter().all(|(key, value)| labels.get(key) == Some(value))
-        && (terms.is_empty() || terms.iter().any(|one| term(one).matches(node.name(), &plain)))
+    selector.into_iter().all(|(key, value)| labels.get(key) == Some(value))
+        && (terms.is_empty() || terms.iter().any(|item| parse_term(item).matches(node.name(), &label_map)))
 }
 
-fn term(term: &Value) -> NodeTerm {
+fn parse_term(term: &Value) -> NodeTerm {
     let read = |field: &str| -> Vec<(String, String, Vec<String>)> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let all = term[field].as_array().into_iter().flatten();
-        let values = |one: &Value| one["values"].as_array().into_iter().flatten().map(text).collect();
-        all.map(|one| (text(&one["key"]), text(&one["operator"]), values(one))).collect()
+        let requirements = term[field].as_array().into_iter().flatten();
+        let values = |requirement: &Value| requirement["values"].as_array().into_iter().flatten().map(text).collect();
+        requirements
+            .map(|requirement| (text(&requirement["key"]), text(&requirement["operator"]), values(requirement)))
+            .collect()
     };
     let (labels, fields) = (read("matchExpressions"), read("matchFields"));
-    fn expressions(all: &[(String, String, Vec<String>)]) -> impl Iterator<Item = Expression<'_>> {
-        all.iter().map(|(key, operator, values)| Expression { key, operator, values })
+    fn expressions(requirements: &[(String, String, Vec<String>)]) -> impl Iterator<Item = Expression<'_>> {
+        requirements.iter().map(|(key, operator, values)| Expression { key, operator, values })
     }
     NodeTerm::new(expressions(&labels), expressions(&fields))
 }
 
 /// Keys of the node's taints that keep the Pod off.
-pub(super) fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
+pub(super) fn untolerated_taints(pod: &Object, node: &Object) -> Vec<String> {
     let text = |taint: &'_ Value, field: &str| taint[field].as_str().unwrap_or_default().to_owned();
     let mut keys = Vec::new();
     for taint in node.list("/spec/taints") {
         let (key, value, effect) = (text(taint, "key"), text(taint, "value"), text(taint, "effect"));
         let taint = Taint { key: &key, value: &value, effect: &effect };
-        if taint.is_hard() && !pod.list("/spec/tolerations").iter().any(|t| node::toleration(t).tolerates(taint)) {
+        if taint.is_hard() && !pod.list("/spec/tolerations").iter().any(|t| node::parse_toleration(t).tolerates(taint))
+        {
             keys.push(key);
         }
     }
@@ -145,43 +148,44 @@ pub(super) fn untolerated(pod: &Object, node: &Object) -> Vec<String> {
 }
 
 /// Compares the Pod's request with the largest node.
-fn compare_requests(facts: &Facts, pod: &Object, answer: Answer, resource: &str) -> Answer {
+fn compare_requests(facts: &Facts, pod: &Object, diagnosis: Diagnosis, resource: &str) -> Diagnosis {
     let requested = resources::of_pod_with_overhead(pod.at("/spec"), "requests").remove(resource).unwrap_or_default();
-    let most = facts.all("Node").filter_map(|node| resources::parse(&node.at("/status/allocatable")[resource])).max();
-    let answer = answer.field(pod, "spec", format!("it requests {requested} of {resource} in total"));
-    match most {
-        Some(most) if requested > most => answer.next(format!(
-            "it requests {requested}, and the largest node has {most}: lower the request or add a larger node"
+    let largest =
+        facts.all("Node").filter_map(|node| resources::parse(&node.at("/status/allocatable")[resource])).max();
+    let diagnosis = diagnosis.field(pod, "spec", format!("it requests {requested} of {resource} in total"));
+    match largest {
+        Some(largest) if requested > largest => diagnosis.next(format!(
+            "it requests {requested}, and the largest node has {largest}: lower the request or add a larger node"
         )),
-        Some(_) => answer.next("lower the request, add a node or remove other Pods (see `kubectl describe nodes`)"),
-        None => answer,
+        Some(_) => diagnosis.next("lower the request, add a node or remove other Pods (see `kubectl describe nodes`)"),
+        None => diagnosis,
     }
 }
 
-/// The labels that no node has.
-fn missing_labels(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
-    let selected = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
-    let missing: Vec<String> = selected
+/// Adds the selector labels that no node has.
+fn add_missing_labels(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+    let selector = pod.at("/spec/nodeSelector").as_object().into_iter().flatten();
+    let missing: Vec<String> = selector
         .into_iter()
         .filter(|(key, value)| facts.lacks("Node", |node| node.labels().get(*key) == Some(*value)))
         .map(|(key, value)| format!("{key}={}", value.as_str().unwrap_or_default()))
         .collect();
     if missing.is_empty() {
-        return answer.next("kubectl get nodes --show-labels");
+        return diagnosis.next("kubectl get nodes --show-labels");
     }
     let labels: Vec<String> = missing.iter().map(|label| quoted(label)).collect();
-    answer
+    diagnosis
         .field(pod, "spec.nodeSelector", format!("no node has {}", missing.join(" ")))
         .next(format!("kubectl label node NODE {}", labels.join(" ")))
 }
 
-/// The taints that the Pod does not tolerate.
-fn tainted(facts: &Facts, pod: &Object, answer: Answer) -> Answer {
-    let keys: BTreeSet<String> = facts.all("Node").flat_map(|node| untolerated(pod, node)).collect();
+/// Adds the taints that the Pod does not tolerate.
+fn add_untolerated_taints(facts: &Facts, pod: &Object, diagnosis: Diagnosis) -> Diagnosis {
+    let keys: BTreeSet<String> = facts.all("Node").flat_map(|node| untolerated_taints(pod, node)).collect();
     if keys.is_empty() {
-        return answer;
+        return diagnosis;
     }
     let keys = keys.into_iter().collect::<Vec<_>>().join(", ");
-    let answer = answer.field(pod, "spec.tolerations", format!("none tolerates {keys}"));
-    answer.next(format!("tolerate {keys} in the Pod, or remove the taint: kubectl taint node NODE KEY-"))
+    let diagnosis = diagnosis.field(pod, "spec.tolerations", format!("none tolerates {keys}"));
+    diagnosis.next(format!("tolerate {keys} in the Pod, or remove the taint: kubectl taint node NODE KEY-"))
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::labels::Selector;
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::Leader;
 use crate::object::Object;
@@ -13,16 +13,16 @@ use crate::text::quoted;
 use crate::{pod, workload};
 
 /// The label that names the Service of a slice.
-const SERVICE: &str = "kubernetes.io/service-name";
+const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 
 /// Its selector, if it has one.
 fn selector(service: &Object) -> Option<Selector> {
-    let wanted = service.at("/spec/selector").as_object().filter(|selector| !selector.is_empty())?;
-    Selector::from_label_selector(&serde_json::json!({ "matchLabels": wanted })).ok()
+    let labels = service.at("/spec/selector").as_object().filter(|selector| !selector.is_empty())?;
+    Selector::from_label_selector(&serde_json::json!({ "matchLabels": labels })).ok()
 }
 
 /// The selected Pods, except for finished and terminating ones, which never become endpoints.
-fn pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a Object> {
+fn selected_pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a Object> {
     let in_namespace = |object: &&Object| object.namespace() == service.namespace();
     let is_active =
         |pod: &&Object| pod.deleted().is_none() && !matches!(pod.text("/status/phase"), "Succeeded" | "Failed");
@@ -33,91 +33,99 @@ fn pods<'a>(facts: &'a Facts, service: &Object, selector: &Selector) -> Vec<&'a 
 /// The Pods that receive the Service's traffic.
 pub(super) fn ready_pods<'a>(facts: &'a Facts, service: &Object) -> Vec<&'a Object> {
     let Some(selector) = selector(service) else { return Vec::new() };
-    pods(facts, service, &selector).into_iter().filter(|pod| pod::is_ready(pod)).collect()
+    selected_pods(facts, service, &selector).into_iter().filter(|pod| pod::is_ready(pod)).collect()
 }
 
 /// Checks that the Service selects a ready Pod.
-pub(super) fn selected(facts: &Facts, service: &Object) -> Option<Answer> {
+pub(super) fn diagnose_selector(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     let selector = selector(service)?;
-    let pods = pods(facts, service, &selector);
+    let pods = selected_pods(facts, service, &selector);
     let ready = pods.iter().filter(|pod| pod::is_ready(pod)).count();
     if pods.is_empty() {
-        return facts.knows("Pod").then(|| none(facts, service, &selector));
+        return facts.is_fully_listed("Pod").then(|| diagnose_no_pods(facts, service, &selector));
     }
     if ready > 0 {
-        return unnamed_port(service, &pods);
+        return diagnose_named_port(service, &pods);
     }
-    let answer = workload::of_pods(facts, &pods)?;
-    Some(answer.field(service, "spec.selector", format!("{selector} selects {} Pods, none of them ready", pods.len())))
+    let diagnosis = workload::diagnose_pods(facts, &pods)?;
+    Some(diagnosis.field(
+        service,
+        "spec.selector",
+        format!("{selector} selects {} Pods, none of them ready", pods.len()),
+    ))
 }
 
 /// No Pod has the labels. The workload that would create one may itself be blocked.
-fn none(facts: &Facts, service: &Object, selector: &Selector) -> Answer {
+fn diagnose_no_pods(facts: &Facts, service: &Object, selector: &Selector) -> Diagnosis {
     let workloads = ["Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController", "Job"];
     let in_namespace = |object: &&Object| object.namespace() == service.namespace();
-    let template = |object: &&Object| {
+    let matches_template = |object: &&Object| {
         object.at("/spec/template/metadata/labels").as_object().is_some_and(|labels| selector.matches(labels))
     };
     let workloads: Vec<&Object> =
-        workloads.iter().flat_map(|kind| facts.all(kind)).filter(in_namespace).filter(template).collect();
-    if let Some(answer) = workloads.iter().find_map(|owner| workload::answer(facts, owner)) {
-        return answer.field(service, "spec.selector", format!("{selector} selects no Pods yet"));
+        workloads.iter().flat_map(|kind| facts.all(kind)).filter(in_namespace).filter(matches_template).collect();
+    if let Some(diagnosis) = workloads.iter().find_map(|owner| workload::diagnose(facts, owner)) {
+        return diagnosis.field(service, "spec.selector", format!("{selector} selects no Pods yet"));
     }
-    let n = crate::text::flag(service.namespace());
+    let namespace_flag = crate::text::namespace_arg(service.namespace());
     let sentence = match workloads.first() {
         Some(owner) => format!("{service} has no endpoints: {owner}, whose Pods it selects, is scaled to zero."),
         None => format!("{service} has no endpoints: no running Pod matches its selector ({selector})."),
     };
-    let answer = Answer::new(Component::Client, "NoEndpoints", sentence);
-    let answer = answer.field(service, "spec.selector", selector.to_string());
+    let diagnosis = Diagnosis::new(Component::Client, "NoEndpoints", sentence);
+    let diagnosis = diagnosis.field(service, "spec.selector", selector.to_string());
     match workloads.first() {
         Some(owner) => {
             let name = quoted(owner.name());
-            answer.next(format!("kubectl scale {} {name} --replicas=1{n}", owner.kind().to_lowercase()))
+            diagnosis.next(format!("kubectl scale {} {name} --replicas=1{namespace_flag}", owner.kind().to_lowercase()))
         }
-        None => nearest(facts, service, selector, answer).next(format!("kubectl get pods --show-labels{n}")),
+        None => add_closest_match(facts, service, selector, diagnosis)
+            .next(format!("kubectl get pods --show-labels{namespace_flag}")),
     }
 }
 
 /// Cites a Pod that has some of the selector's keys but does not match it.
-fn nearest(facts: &Facts, service: &Object, selector: &Selector, answer: Answer) -> Answer {
+fn add_closest_match(facts: &Facts, service: &Object, selector: &Selector, diagnosis: Diagnosis) -> Diagnosis {
     let has_key = |pod: &&Object| {
-        let has_one = selector.requirements().iter().any(|wanted| !pod.label(&wanted.key).is_empty());
-        has_one && !selector.matches(&pod.labels())
+        let has_any_key = selector.requirements().iter().any(|requirement| !pod.label(&requirement.key).is_empty());
+        has_any_key && !selector.matches(&pod.labels())
     };
     let Some(pod) = facts.all("Pod").filter(|pod| pod.namespace() == service.namespace()).find(has_key) else {
-        return answer;
+        return diagnosis;
     };
-    let labels: Vec<String> =
-        selector.requirements().iter().map(|wanted| format!("{}={}", wanted.key, pod.label(&wanted.key))).collect();
-    answer.field(pod, "metadata.labels", format!("closest match: {}", labels.join(",")))
+    let labels: Vec<String> = selector
+        .requirements()
+        .iter()
+        .map(|requirement| format!("{}={}", requirement.key, pod.label(&requirement.key)))
+        .collect();
+    diagnosis.field(pod, "metadata.labels", format!("closest match: {}", labels.join(",")))
 }
 
 /// The ports that containers declare.
-fn declared<'a>(pods: &[&'a Object]) -> impl Iterator<Item = &'a Value> {
+fn declared_ports<'a>(pods: &[&'a Object]) -> impl Iterator<Item = &'a Value> {
     let containers = |pod: &'a Object| pod.list("/spec/containers").iter().chain(pod.list("/spec/initContainers"));
     pods.iter().copied().flat_map(containers).flat_map(|container| container["ports"].as_array().into_iter().flatten())
 }
 
 /// A target port that the Pods do not declare, although they declare others. Only a hint, since declaring is optional.
 pub(super) fn undeclared_port(facts: &Facts, service: &Object) -> Option<String> {
-    let pods = pods(facts, service, &selector(service)?);
-    let known: BTreeSet<i64> = declared(&pods).filter_map(|port| port["containerPort"].as_i64()).collect();
-    let wanted = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_i64());
-    let odd = wanted.into_iter().find(|port| !known.contains(port)).filter(|_| !known.is_empty())?;
-    let known: Vec<String> = known.iter().map(i64::to_string).collect();
-    Some(format!("if connections fail: targetPort is {odd}, and the Pods declare {}", known.join(", ")))
+    let pods = selected_pods(facts, service, &selector(service)?);
+    let declared: BTreeSet<i64> = declared_ports(&pods).filter_map(|port| port["containerPort"].as_i64()).collect();
+    let target_ports = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_i64());
+    let undeclared = target_ports.into_iter().find(|port| !declared.contains(port)).filter(|_| !declared.is_empty())?;
+    let declared: Vec<String> = declared.iter().map(i64::to_string).collect();
+    Some(format!("if connections fail: targetPort is {undeclared}, and the Pods declare {}", declared.join(", ")))
 }
 
 /// A named target port that no Pod has.
-fn unnamed_port(service: &Object, pods: &[&Object]) -> Option<Answer> {
-    let has = |name: &str| declared(pods).any(|port| port["name"] == name);
-    let named = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_str());
-    let missing = named.into_iter().find(|name| !has(name))?;
+fn diagnose_named_port(service: &Object, pods: &[&Object]) -> Option<Diagnosis> {
+    let is_declared = |name: &str| declared_ports(pods).any(|port| port["name"] == name);
+    let port_names = service.list("/spec/ports").iter().filter_map(|port| port["targetPort"].as_str());
+    let missing = port_names.into_iter().find(|name| !is_declared(name))?;
     let sentence = format!("{service} targets a port named {missing}, and none of its Pods has one.");
-    let answer = Answer::new(Component::Client, "TargetPortNotFound", sentence);
+    let diagnosis = Diagnosis::new(Component::Client, "TargetPortNotFound", sentence);
     Some(
-        answer
+        diagnosis
             .field(service, "spec.ports[*].targetPort", missing)
             .next("name the port in the Pods, or give its number"),
     )
@@ -125,20 +133,21 @@ fn unnamed_port(service: &Object, pods: &[&Object]) -> Option<Answer> {
 
 /// The Service's slices.
 pub(super) fn slices<'a>(facts: &'a Facts, service: &'a Object) -> impl Iterator<Item = &'a Object> {
-    let is = |slice: &&Object| slice.namespace() == service.namespace() && slice.label(SERVICE) == service.name();
-    facts.all("EndpointSlice").filter(is)
+    let belongs =
+        |slice: &&Object| slice.namespace() == service.namespace() && slice.label(SERVICE_NAME_LABEL) == service.name();
+    facts.all("EndpointSlice").filter(belongs)
 }
 
 /// Checks that the slices list a ready Pod.
-pub(super) fn published(facts: &Facts, service: &Object) -> Option<Answer> {
-    if !facts.knows("EndpointSlice") {
+pub(super) fn diagnose_slices(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+    if !facts.is_fully_listed("EndpointSlice") {
         return None;
     }
     // Without a running controller, a slice may still list a Pod that is gone or unready.
     let is_ready = |uid: &Value| facts.all("Pod").any(|pod| *uid == pod.uid() && pod::is_ready(pod));
     let serves = |endpoint: &Value| {
         let uid = &endpoint["targetRef"]["uid"];
-        endpoint["conditions"]["ready"] != false && (uid.is_null() || !facts.knows("Pod") || is_ready(uid))
+        endpoint["conditions"]["ready"] != false && (uid.is_null() || !facts.is_fully_listed("Pod") || is_ready(uid))
     };
     let has_endpoint = slices(facts, service).any(|slice| slice.list("/endpoints").iter().any(serves));
     if has_endpoint {
@@ -146,14 +155,14 @@ pub(super) fn published(facts: &Facts, service: &Object) -> Option<Answer> {
     }
     if service.at("/spec/selector").as_object().is_none_or(serde_json::Map::is_empty) {
         let sentence = format!("{service} has neither a selector nor an EndpointSlice.");
-        let answer = Answer::new(Component::Client, "NoEndpoints", sentence);
+        let diagnosis = Diagnosis::new(Component::Client, "NoEndpoints", sentence);
         return Some(
-            answer.field(service, "spec.selector", "empty").next("give it a selector, or write its EndpointSlice"),
+            diagnosis.field(service, "spec.selector", "empty").next("give it a selector, or write its EndpointSlice"),
         );
     }
     let outage_note = Leader::Controllers.outage_note(facts);
     let sentence =
         format!("{service} has ready Pods, but the controllers have not published its endpoints{outage_note}.");
-    let answer = Answer::new(Component::Controllers, "EndpointsNotWritten", sentence);
-    Some(answer.since(service.created()).field(service, "EndpointSlices", "none has an endpoint that is ready"))
+    let diagnosis = Diagnosis::new(Component::Controllers, "EndpointsNotWritten", sentence);
+    Some(diagnosis.since(service.created()).field(service, "EndpointSlices", "none has an endpoint that is ready"))
 }

@@ -1,14 +1,14 @@
 //! A Service of type LoadBalancer: its address, and the ports that its load balancer reports errors for.
 
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::leaders::{Leader, LeaderState};
 use crate::object::Object;
 
 const PENDING: &str = "LoadBalancerPending";
 /// The service controller puts these before the provider's error.
-const PREFIXES: [&str; 2] = ["Error syncing load balancer: ", "failed to ensure load balancer: "];
-/// Words of the built-in provider's errors, and what to do about each.
+const ERROR_PREFIXES: [&str; 2] = ["Error syncing load balancer: ", "failed to ensure load balancer: "];
+/// Substrings of the built-in provider's errors, and the remedy for each.
 const REMEDIES: [(&str, &str); 3] = [
     ("is exhausted", "delete a LoadBalancer Service that is not needed, or enlarge --load-balancer-pool"),
     ("loadBalancerIP", "remove spec.loadBalancerIP, or set it to a free address of the pool"),
@@ -16,33 +16,34 @@ const REMEDIES: [(&str, &str); 3] = [
 ];
 
 /// The Service has no address.
-pub(super) fn pending(facts: &Facts, service: &Object) -> Option<Answer> {
+pub(super) fn diagnose_pending(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     if service.text("/spec/type") != "LoadBalancer" || !service.list("/status/loadBalancer/ingress").is_empty() {
         return None;
     }
-    let answer = |cause: &str| {
-        Answer::new(Component::CloudController, PENDING, format!("{service} has no address yet: {cause}."))
+    let pending_because = |cause: &str| {
+        Diagnosis::new(Component::CloudController, PENDING, format!("{service} has no address yet: {cause}."))
     };
-    if let Some(event) = facts.event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed"]) {
-        let cause = PREFIXES.iter().fold(event.note(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
-        let remedy = REMEDIES.iter().find(|(words, _)| cause.contains(words));
+    if let Some(event) = facts.latest_event(service, &["SyncLoadBalancerFailed", "CreatingLoadBalancerFailed"]) {
+        let cause = ERROR_PREFIXES.iter().fold(event.note(), |text, prefix| text.strip_prefix(prefix).unwrap_or(text));
+        let remedy = REMEDIES.iter().find(|(pattern, _)| cause.contains(pattern));
         let next = remedy.map_or("correct the Service, or see the cloud-controller's log", |(_, remedy)| remedy);
-        return Some(answer(cause.trim_end_matches('.')).event(event).next(next));
+        return Some(pending_because(cause.trim_end_matches('.')).event(event).next(next));
     }
     let class = service.text("/spec/loadBalancerClass");
     if !class.is_empty() {
-        let answer = answer(&format!("no controller of the load balancer class {class} has created its load balancer"));
+        let diagnosis =
+            pending_because(&format!("no controller of the load balancer class {class} has created its load balancer"));
         let next = "install that controller, or recreate the Service without spec.loadBalancerClass";
-        return Some(answer.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
+        return Some(diagnosis.since(service.created()).field(service, "spec.loadBalancerClass", class).next(next));
     }
     if let LeaderState::Expired(since) = Leader::CloudController.state(facts) {
-        let answer = answer("the cloud-controller is not running").since(since.or(service.created()));
-        return Some(answer.next("start it with `trireme up` or `docker compose up`, and read its log"));
+        let diagnosis = pending_because("the cloud-controller is not running").since(since.or(service.created()));
+        return Some(diagnosis.next("start it with `trireme up` or `docker compose up`, and read its log"));
     }
-    let answer = answer("the cloud controller has not created its load balancer");
-    Some(match facts.event(service, &["EnsuringLoadBalancer"]) {
-        Some(event) => answer.event(event).next("wait, or see the cloud-controller's log"),
-        None => answer
+    let diagnosis = pending_because("the cloud controller has not created its load balancer");
+    Some(match facts.latest_event(service, &["EnsuringLoadBalancer"]) {
+        Some(event) => diagnosis.event(event).next("wait, or see the cloud-controller's log"),
+        None => diagnosis
             .since(service.created())
             .field(service, "status.loadBalancer", "{}")
             .next("run a cloud controller, or use type NodePort or ClusterIP"),
@@ -50,29 +51,29 @@ pub(super) fn pending(facts: &Facts, service: &Object) -> Option<Answer> {
 }
 
 /// Source ranges drop other clients' packets without any error.
-pub(super) fn source_ranges(_: &Facts, service: &Object) -> Option<String> {
+pub(super) fn source_ranges_hint(_: &Facts, service: &Object) -> Option<String> {
     let ranges = service.list("/spec/loadBalancerSourceRanges").iter().filter_map(|range| range.as_str());
     let ranges = ranges.collect::<Vec<_>>().join(", ");
     (!ranges.is_empty()).then(|| format!("if connections time out: the load balancer accepts only clients in {ranges}"))
 }
 
 /// The load balancer exists, but reports an error for a port.
-pub(super) fn port_error(facts: &Facts, service: &Object) -> Option<Answer> {
+pub(super) fn diagnose_port_error(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     let ingress = service.list("/status/loadBalancer/ingress").iter();
     let mut ports = ingress.filter_map(|ingress| ingress["ports"].as_array()).flatten();
     let (port, error) = ports.find_map(|port| Some((port["port"].as_i64()?, port["error"].as_str()?)))?;
     // Errors are CamelCase, and a provider's own have its domain before them.
     let reason = error.rsplit('/').next().unwrap_or(error);
-    let answer = |sentence| Answer::new(Component::CloudController, reason, sentence);
-    let answer = match facts.event(service, &[reason]) {
+    let with_sentence = |sentence| Diagnosis::new(Component::CloudController, reason, sentence);
+    let diagnosis = match facts.latest_event(service, &[reason]) {
         Some(event) => {
-            answer(format!("{service} has a problem with its load balancer: {}.", event.note())).event(event)
+            with_sentence(format!("{service} has a problem with its load balancer: {}.", event.note())).event(event)
         }
-        None => answer(format!("The load balancer of {service} reports {error} for port {port}.")),
+        None => with_sentence(format!("The load balancer of {service} reports {error} for port {port}.")),
     };
     let next = match reason {
         "PortConflict" => "use the load balancer's address, or free the port; an Ingress can share it among Services",
         _ => "see the cloud-controller's log",
     };
-    Some(answer.field(service, "status.loadBalancer.ingress[].ports[].error", error).next(next))
+    Some(diagnosis.field(service, "status.loadBalancer.ingress[].ports[].error", error).next(next))
 }

@@ -5,42 +5,42 @@ mod load_balancer;
 mod network_policy;
 mod programmed;
 
-use crate::answer::Answer;
+use crate::diagnosis::Diagnosis;
 use crate::facts::Facts;
 use crate::object::Object;
 
-type Rule = fn(&Facts, &Object) -> Option<Answer>;
+type Rule = fn(&Facts, &Object) -> Option<Diagnosis>;
 
-/// The steps in their order. An address from outside does not wait for endpoints, so it comes first.
+/// The steps in order. An external address does not depend on endpoints, so it comes first.
 const STEPS: [Rule; 7] = [
-    load_balancer::pending,
-    endpoints::selected,
-    endpoints::published,
-    network_policy::blocked,
-    programmed::proxies,
-    programmed::names,
-    load_balancer::port_error,
+    load_balancer::diagnose_pending,
+    endpoints::diagnose_selector,
+    endpoints::diagnose_slices,
+    network_policy::diagnose,
+    programmed::diagnose_proxies,
+    programmed::diagnose_dns,
+    load_balancer::diagnose_port_error,
 ];
 
 /// What keeps the Service from being reached.
-pub(crate) fn answer(facts: &Facts, service: &Object) -> Option<Answer> {
+pub(crate) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     if service.text("/spec/type") == "ExternalName" {
-        return programmed::names(facts, service);
+        return programmed::diagnose_dns(facts, service);
     }
     STEPS.iter().find_map(|step| step(facts, service))
 }
 
-/// What keeps a client that connects to the Pods directly, as an ingress controller does, from finding one.
-pub(crate) fn behind(facts: &Facts, service: &Object) -> Option<Answer> {
+/// Diagnoses only the backends, for a client that connects to the Pods directly, as an ingress controller does.
+pub(crate) fn diagnose_backends(facts: &Facts, service: &Object) -> Option<Diagnosis> {
     if service.text("/spec/type") == "ExternalName" {
         return None;
     }
-    endpoints::selected(facts, service).or_else(|| endpoints::published(facts, service))
+    endpoints::diagnose_selector(facts, service).or_else(|| endpoints::diagnose_slices(facts, service))
 }
 
 /// What could still make connections to a healthy Service fail.
 pub(crate) fn hints(facts: &Facts, service: &Object) -> Vec<String> {
-    [network_policy::hint, endpoints::undeclared_port, load_balancer::source_ranges]
+    [network_policy::hint, endpoints::undeclared_port, load_balancer::source_ranges_hint]
         .iter()
         .filter_map(|hint| hint(facts, service))
         .collect()

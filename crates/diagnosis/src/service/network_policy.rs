@@ -1,7 +1,7 @@
 //! Whether NetworkPolicies keep clients from a Service's Pods.
 //!
-//! Only the Service's namespace is read, and it is not known who the clients are. So policies are the fault only if they
-//! admit no client at all; if they admit some, a hint names them.
+//! Only the Service's namespace is read, and the clients are unknown. So policies are the fault only if they admit no
+//! client at all; if they admit some, a hint names them.
 
 use std::collections::BTreeSet;
 
@@ -9,17 +9,17 @@ use serde_json::Value;
 use trireme_netpol::{Connection, Direction, Namespaces, Peer, Pod, Policy, Port, PortRange, Protocol, Rule};
 
 use super::endpoints;
-use crate::answer::{Answer, Component};
+use crate::diagnosis::{Component, Diagnosis};
 use crate::facts::Facts;
 use crate::object::Object;
-use crate::text::{flag, quoted};
+use crate::text::{namespace_arg, quoted};
 
 /// How many blocked Pods a hint lists.
 const MAX_LISTED_PODS: usize = 3;
 
 /// A Service port that the policies close to all clients, on all of the Service's Pods.
-pub(super) fn blocked(facts: &Facts, service: &Object) -> Option<Answer> {
-    let view = View::new(facts, service)?;
+pub(super) fn diagnose(facts: &Facts, service: &Object) -> Option<Diagnosis> {
+    let view = NamespaceView::new(facts, service)?;
     let (backend, port) = view.ports.iter().find_map(|targets| {
         let is_closed = targets.iter().all(|(backend, port)| view.is_closed(backend, *port));
         targets.first().filter(|_| is_closed)
@@ -30,22 +30,25 @@ pub(super) fn blocked(facts: &Facts, service: &Object) -> Option<Answer> {
         None => format!("no ingress rule allows port {number}"),
         Some(_) => format!("port {number} is open only to Pods that do not exist"),
     };
-    let sentence = format!("{service} is blocked by {}: {finding}.", named(isolating.iter().copied()));
-    let mut answer = Answer::new(Component::Client, "BlockedByNetworkPolicy", sentence);
+    let sentence = format!("{service} is blocked by {}: {finding}.", describe_policies(isolating.iter().copied()));
+    let mut diagnosis = Diagnosis::new(Component::Client, "BlockedByNetworkPolicy", sentence);
     for object in isolating.iter().filter_map(|policy| facts.find("NetworkPolicy", &policy.namespace, &policy.name)) {
         let rules = object.list("/spec/ingress");
         let rules = if rules.is_empty() { "empty".to_owned() } else { Value::from(rules).to_string() };
-        answer = answer.field(object, "spec.podSelector", format!("selects Pod {}", backend.name));
-        answer = answer.field(object, "spec.ingress", rules);
+        diagnosis = diagnosis.field(object, "spec.podSelector", format!("selects Pod {}", backend.name));
+        diagnosis = diagnosis.field(object, "spec.ingress", rules);
     }
-    let describe =
-        format!("kubectl describe networkpolicy {}{}", quoted(&isolating.first()?.name), flag(service.namespace()));
-    Some(answer.next(format!("add an ingress rule that allows its clients on port {number}")).next(describe))
+    let describe = format!(
+        "kubectl describe networkpolicy {}{}",
+        quoted(&isolating.first()?.name),
+        namespace_arg(service.namespace())
+    );
+    Some(diagnosis.next(format!("add an ingress rule that allows its clients on port {number}")).next(describe))
 }
 
 /// The policies that keep some clients from a Service that is otherwise healthy.
 pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
-    let view = View::new(facts, service)?;
+    let view = NamespaceView::new(facts, service)?;
     let (mut blocking, mut clients) = (Vec::new(), BTreeSet::new());
     // One Pod per port: the replicas of a workload share their labels.
     let targets = || view.ports.iter().filter_map(|targets| targets.first());
@@ -66,16 +69,17 @@ pub(super) fn hint(facts: &Facts, service: &Object) -> Option<String> {
         return Some(format!(
             "if connections fail: those from {} are blocked by {}",
             listed.join(", "),
-            named(blocking)
+            describe_policies(blocking)
         ));
     }
     let is_restricted = |(backend, port): &&Target| view.rules_for(backend, *port).all(|rule| rule.peers.is_some());
     let restricting: Vec<&Policy> = targets().filter(is_restricted).flat_map(|(pod, _)| view.isolating(pod)).collect();
-    (!restricting.is_empty()).then(|| format!("if connections fail: its clients are limited by {}", named(restricting)))
+    (!restricting.is_empty())
+        .then(|| format!("if connections fail: its clients are limited by {}", describe_policies(restricting)))
 }
 
 /// `NetworkPolicy default/a` or `NetworkPolicies default/a, default/b`.
-fn named<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> String {
+fn describe_policies<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> String {
     let names: BTreeSet<String> = policies.into_iter().map(ToString::to_string).collect();
     let kind = if names.len() == 1 { "NetworkPolicy" } else { "NetworkPolicies" };
     format!("{kind} {}", Vec::from_iter(names).join(", "))
@@ -85,7 +89,7 @@ fn named<'a>(policies: impl IntoIterator<Item = &'a Policy>) -> String {
 type Target = (Pod, PortRange);
 
 /// The Service's namespace, as policies see it.
-struct View {
+struct NamespaceView {
     policies: Vec<Policy>,
     pods: Vec<Pod>,
     has_all_pods: bool,
@@ -94,14 +98,14 @@ struct View {
     ports: Vec<Vec<Target>>,
 }
 
-impl View {
+impl NamespaceView {
     /// `None` unless there are policies and all could be read: a missing one might allow what the others block.
     fn new(facts: &Facts, service: &Object) -> Option<Self> {
         let namespace = service.namespace();
         let objects =
             |kind| facts.all(kind).filter(move |object| object.namespace() == namespace).map(|object| &object.0);
         let policies: Vec<Policy> = objects("NetworkPolicy").map(Policy::parse).collect();
-        if policies.is_empty() || !facts.knows("NetworkPolicy") {
+        if policies.is_empty() || !facts.is_fully_listed("NetworkPolicy") {
             return None;
         }
         let backends = endpoints::ready_pods(facts, service).into_iter().map(|pod| Pod::parse(&pod.0));
@@ -115,7 +119,7 @@ impl View {
         Some(Self {
             policies,
             pods: objects("Pod").filter_map(Pod::parse).collect(),
-            has_all_pods: facts.knows("Pod"),
+            has_all_pods: facts.is_fully_listed("Pod"),
             namespaces: labels.map(|labels| (namespace.to_owned(), labels)).into_iter().collect(),
             ports: service.list("/spec/ports").iter().map(targets).collect(),
         })

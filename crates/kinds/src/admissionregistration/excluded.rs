@@ -1,5 +1,5 @@
-//! The resources that are never sent to webhooks: authentication and authorization reviews. A broken webhook there could
-//! not be repaired.
+//! The resources that are never sent to webhooks: authentication and authorization reviews. A broken webhook there
+//! could not be repaired.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::path::Path;
 use trireme_machinery::tree;
 
-const AUTHENTICATION: [&str; 2] = ["selfsubjectreviews", "tokenreviews"];
-const AUTHORIZATION: [&str; 4] =
+const AUTHENTICATION_REVIEWS: [&str; 2] = ["selfsubjectreviews", "tokenreviews"];
+const AUTHORIZATION_REVIEWS: [&str; 4] =
     ["localsubjectaccessreviews", "selfsubjectaccessreviews", "selfsubjectrulesreviews", "subjectaccessreviews"];
 
 /// Warns about rules in a configuration that name an excluded resource.
@@ -18,7 +18,7 @@ pub(super) fn warnings(configuration: &Value) -> Vec<String> {
     for (i, webhook) in tree::list(configuration, &["webhooks"]).iter().enumerate() {
         for (j, rule) in tree::list(webhook, &["rules"]).iter().enumerate() {
             let at = Path::new("webhooks").index(i).child("rules").index(j);
-            warnings.extend(named(rule).into_iter().map(|resource| {
+            warnings.extend(excluded_resources(rule).into_iter().map(|resource| {
                 format!("{at}: {resource} is excluded from admission webhooks; this rule will have no effect")
             }));
         }
@@ -28,26 +28,26 @@ pub(super) fn warnings(configuration: &Value) -> Vec<String> {
 
 /// The excluded resources that a rule names, without duplicates. Wildcards are ignored, since they may be meant for
 /// other resources.
-fn named(rule: &Value) -> Vec<GroupResource> {
+fn excluded_resources(rule: &Value) -> Vec<GroupResource> {
     let (groups, resources) = (tree::texts(rule, &["apiGroups"]), tree::texts(rule, &["resources"]));
     if groups.iter().chain(&resources).any(|name| name == "*") {
         return Vec::new();
     }
-    let (mut seen, mut named) = (BTreeSet::new(), Vec::new());
+    let (mut seen, mut excluded) = (BTreeSet::new(), Vec::new());
     for group in &groups {
         for resource in &resources {
             if is_excluded(group, resource) && seen.insert((group, resource)) {
-                named.push(GroupResource::new(group.as_str(), resource.as_str()));
+                excluded.push(GroupResource::new(group.as_str(), resource.as_str()));
             }
         }
     }
-    named
+    excluded
 }
 
 fn is_excluded(group: &str, resource: &str) -> bool {
     match group {
-        "authentication.k8s.io" => AUTHENTICATION.contains(&resource),
-        "authorization.k8s.io" => AUTHORIZATION.contains(&resource),
+        "authentication.k8s.io" => AUTHENTICATION_REVIEWS.contains(&resource),
+        "authorization.k8s.io" => AUTHORIZATION_REVIEWS.contains(&resource),
         _ => false,
     }
 }
@@ -68,10 +68,10 @@ mod tests {
             ];
             warnings(&json!({"webhooks": [{"rules": rules}]}))
         };
-        let twice = warnings_for(&["authentication.k8s.io", "authentication.k8s.io"], &["tokenreviews", "pods"]);
-        let why =
+        let deduplicated = warnings_for(&["authentication.k8s.io", "authentication.k8s.io"], &["tokenreviews", "pods"]);
+        let message =
             "tokenreviews.authentication.k8s.io is excluded from admission webhooks; this rule will have no effect";
-        assert_eq!(twice, [format!("webhooks[0].rules[1]: {why}")]);
+        assert_eq!(deduplicated, [format!("webhooks[0].rules[1]: {message}")]);
         assert!(warnings_for(&["*"], &["tokenreviews"]).is_empty());
         assert!(warnings_for(&["authentication.k8s.io"], &["*"]).is_empty());
         assert!(warnings_for(&["authorization.k8s.io"], &["tokenreviews"]).is_empty());

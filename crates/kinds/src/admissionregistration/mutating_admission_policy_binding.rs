@@ -5,7 +5,7 @@ use crate::cells;
 use crate::check::Node;
 use crate::definition::Definition;
 use crate::rules::NameRule;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
@@ -17,9 +17,9 @@ pub(crate) fn definition() -> Definition {
         "MutatingAdmissionPolicyBinding",
         "mutatingadmissionpolicybindings",
     )
-    .free_finalizers()
-    .names(NameRule::Configuration)
-    .cluster()
+    .allow_any_finalizer()
+    .name_rule(NameRule::Configuration)
+    .cluster_scoped()
     .category("api-extensions")
     .generation()
     .conditional_update()
@@ -33,20 +33,20 @@ static TABLE: &[TableColumn] = &[
     column(
         "PolicyName",
         "string",
-        words("PolicyName indicates the policy definition which the policy binding binded to"),
+        literal("PolicyName indicates the policy definition which the policy binding binded to"),
         |o, _| cells::text(o, "spec.policyName"),
     ),
     column(
         "ParamRef",
         "string",
-        words("ParamRef indicates the param resource which sets the configuration param"),
+        literal("ParamRef indicates the param resource which sets the configuration param"),
         |o, _| param_ref(o).into(),
     ),
     AGE,
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     super::validate::binding(&spec, errors);
     super::validate::mutating_operations(&spec.get("matchResources"), errors);
 }

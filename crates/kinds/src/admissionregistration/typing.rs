@@ -10,7 +10,7 @@ use serde_json::Value;
 use trireme_cel::{ObjectType, Type};
 use trireme_machinery::schema::{Schema, Shape, TypeId};
 
-use super::expressions::Names;
+use super::expressions::Environment;
 use crate::check::Node;
 use crate::{Kind, Registry};
 
@@ -29,21 +29,22 @@ pub struct Warning {
 /// Type-checks a policy's expressions against the known kinds.
 #[must_use]
 pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
-    let spec = Node::of(policy, "spec");
-    let param = spec.given("paramKind").map(|param| {
+    let spec = Node::field(policy, "spec");
+    let param = spec.get_opt("paramKind").map(|param| {
         let (group, version) = trireme_machinery::gvk::split_api_version(param.str("apiVersion"));
         kinds.by_kind(group, version, param.str("kind")).map_or(Type::Dyn, |kind| type_of(&kind))
     });
-    let checked: Vec<(String, Names)> = matched_kinds(&spec, kinds)
+    let envs: Vec<(String, Environment)> = matched_kinds(&spec, kinds)
         .iter()
         .map(|kind| {
-            let mut names = Names::new(param.is_some()).with_authorizer().with_types(&type_of(kind), param.as_ref());
+            let mut env =
+                Environment::new(param.is_some()).with_authorizer().with_types(&type_of(kind), param.as_ref());
             for variable in spec.list("variables") {
-                let expression = names.compile(variable.str("expression"), &[]);
+                let expression = env.compile(variable.str("expression"), &[]);
                 let ty = expression.map_or(Type::Dyn, |expression| expression.output().clone());
-                names = names.with_variable(variable.str("name"), ty);
+                env = env.with_variable(variable.str("name"), ty);
             }
-            (format!("{}/{}, Kind={}", kind.group, kind.version, kind.kind), names)
+            (format!("{}/{}, Kind={}", kind.group, kind.version, kind.kind), env)
         })
         .collect();
     let mut warnings = Vec::new();
@@ -53,8 +54,7 @@ pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
             if source.is_empty() {
                 continue;
             }
-            let issues =
-                checked.iter().filter_map(|(kind, names)| Some(format!("{kind}: {}\n", names.issues(source)?)));
+            let issues = envs.iter().filter_map(|(kind, env)| Some(format!("{kind}: {}\n", env.issues(source)?)));
             let issues: Vec<String> = issues.collect();
             if !issues.is_empty() {
                 warnings.push(Warning { field: validation.path.child(key).to_string(), text: issues.join("\n") });
@@ -67,9 +67,9 @@ pub fn warnings(policy: &Value, kinds: &Registry) -> Vec<Warning> {
 /// The groups that a policy names, whose kinds are needed to type-check it.
 #[must_use]
 pub fn groups(policy: &Value) -> Vec<String> {
-    let spec = Node::of(policy, "spec");
+    let spec = Node::field(policy, "spec");
     let rules = spec.get("matchConstraints").list("resourceRules");
-    let mut groups: Vec<String> = rules.iter().flat_map(|rule| texts(rule, "apiGroups")).collect();
+    let mut groups: Vec<String> = rules.iter().flat_map(|rule| sorted_strings(rule, "apiGroups")).collect();
     let param = spec.get("paramKind");
     groups.push(trireme_machinery::gvk::split_api_version(param.str("apiVersion")).0.to_owned());
     groups
@@ -79,14 +79,15 @@ pub fn groups(policy: &Value) -> Vec<String> {
 fn matched_kinds(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
     let mut found: BTreeMap<(String, String, String), Arc<Kind>> = BTreeMap::new();
     for rule in spec.get("matchConstraints").list("resourceRules") {
-        let [groups, versions, mut resources] = ["apiGroups", "apiVersions", "resources"].map(|key| texts(&rule, key));
+        let [groups, versions, mut resources] =
+            ["apiGroups", "apiVersions", "resources"].map(|key| sorted_strings(&rule, key));
         // Wildcard rules and subresources are skipped.
         if groups.iter().chain(&versions).any(|name| name.contains('*')) {
             continue;
         }
         resources.retain(|name| !name.contains(['*', '/']));
-        let all = groups.iter().flat_map(|group| versions.iter().map(move |version| (group, version)));
-        for (group, version) in all {
+        let group_versions = groups.iter().flat_map(|group| versions.iter().map(move |version| (group, version)));
+        for (group, version) in group_versions {
             for kind in resources.iter().filter_map(|resource| kinds.by_resource(group, version, resource)) {
                 found.insert((kind.group.clone(), kind.version.clone(), kind.kind.clone()), kind);
             }
@@ -95,36 +96,36 @@ fn matched_kinds(spec: &Node<'_>, kinds: &Registry) -> Vec<Arc<Kind>> {
     found.into_values().take(MAX_KINDS).collect()
 }
 
-fn texts(node: &Node<'_>, key: &str) -> Vec<String> {
-    let mut texts: Vec<String> = node.list(key).iter().map(|item| item.text().to_owned()).collect();
-    texts.sort();
-    texts
+fn sorted_strings(node: &Node<'_>, key: &str) -> Vec<String> {
+    let mut sorted_strings: Vec<String> = node.list(key).iter().map(|item| item.text().to_owned()).collect();
+    sorted_strings.sort();
+    sorted_strings
 }
 
 /// The CEL type of a kind's objects.
 fn type_of(kind: &Kind) -> Type {
-    Typing { schema: &kind.schema, known: HashMap::new(), inside: Vec::new() }.of(kind.ty)
+    TypeConverter { schema: &kind.schema, cached: HashMap::new(), stack: Vec::new() }.convert(kind.ty)
 }
 
-struct Typing<'a> {
+struct TypeConverter<'a> {
     schema: &'a Schema,
-    known: HashMap<TypeId, Type>,
+    cached: HashMap<TypeId, Type>,
     /// The enclosing object types.
-    inside: Vec<TypeId>,
+    stack: Vec<TypeId>,
 }
 
-impl Typing<'_> {
-    fn of(&mut self, ty: TypeId) -> Type {
-        if let Some(known) = self.known.get(&ty) {
-            return known.clone();
+impl TypeConverter<'_> {
+    fn convert(&mut self, ty: TypeId) -> Type {
+        if let Some(cached) = self.cached.get(&ty) {
+            return cached.clone();
         }
         // A schema may be recursive, but a CEL type may not.
-        if self.inside.contains(&ty) {
+        if self.stack.contains(&ty) {
             return Type::Dyn;
         }
-        self.inside.push(ty);
+        self.stack.push(ty);
         let schema = self.schema;
-        let found = match schema.shape(ty) {
+        let converted = match schema.shape(ty) {
             Shape::Bool => Type::Bool,
             Shape::Int32 | Shape::Int64 => Type::Int,
             Shape::Double => Type::Double,
@@ -133,10 +134,11 @@ impl Typing<'_> {
             Shape::Time | Shape::MicroTime => Type::Timestamp,
             // Values with several forms are typed at run time.
             Shape::Any | Shape::Free | Shape::AnyOf(_) | Shape::Quantity | Shape::IntOrString => Type::Dyn,
-            Shape::List { of, .. } => Type::list(self.of(*of)),
-            Shape::Map { of, .. } => Type::map(Type::String, self.of(*of)),
+            Shape::List { of, .. } => Type::list(self.convert(*of)),
+            Shape::Map { of, .. } => Type::map(Type::String, self.convert(*of)),
             Shape::Object(object) => {
-                let fields = object.fields.iter().map(|field| (Arc::from(&*field.name), self.of(field.ty))).collect();
+                let fields =
+                    object.fields.iter().map(|field| (Arc::from(&*field.name), self.convert(field.ty))).collect();
                 let name = match &*schema.get(ty).name {
                     "" => format!("object{}", ty.0),
                     name => name.to_owned(),
@@ -144,9 +146,9 @@ impl Typing<'_> {
                 Type::Object(Arc::new(ObjectType { name: name.into(), fields, open: object.rest.is_some() }))
             }
         };
-        self.inside.pop();
-        self.known.insert(ty, found.clone());
-        found
+        self.stack.pop();
+        self.cached.insert(ty, converted.clone());
+        converted
     }
 }
 
@@ -183,20 +185,20 @@ mod tests {
         let first = "apps/v1, Kind=Deployment: ERROR: <input>:1:7: undefined field 'replicas'\n | object.replicas > 1\n | ......^\n";
         assert_eq!(found[0].text, first);
         assert!(found[1].text.contains("found no matching overload for '_>_' applied to '(int, string)'"), "{found:?}");
-        let two = policy(
+        let two_kinds = policy(
             &["apps"],
             &["deployments", "replicasets", "deployments/scale"],
             json!([{"expression": "object.a"}]),
         );
-        let found = warnings(&two, Registry::builtin());
+        let found = warnings(&two_kinds, Registry::builtin());
         assert_eq!(found[0].text.matches("undefined field 'a'").count(), 2, "{found:?}");
     }
 
     #[test]
     fn wildcard_rules_are_skipped() {
-        let wrong = json!([{"expression": "object.replicas > 1"}]);
+        let invalid = json!([{"expression": "object.replicas > 1"}]);
         for (groups, resources) in [(["*"], ["deployments"]), (["apps"], ["*"]), (["nobody.example.com"], ["foos"])] {
-            assert!(warnings(&policy(&groups, &resources, wrong.clone()), Registry::builtin()).is_empty());
+            assert!(warnings(&policy(&groups, &resources, invalid.clone()), Registry::builtin()).is_empty());
         }
         let quantity = json!([{"expression": "object.spec.containers.all(c, quantity(c.resources.limits['cpu']).isGreaterThan(quantity('1')))"}]);
         assert!(warnings(&policy(&[""], &["pods"], quantity), Registry::builtin()).is_empty());

@@ -8,14 +8,14 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use super::expressions::Names;
+use super::expressions::Environment;
 use crate::check::Node;
 
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
 const MUTATING_OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "UPDATE"];
 const REVIEW_VERSIONS: &[&str] = &["v1", "v1beta1"];
 const MAX_CONDITIONS: usize = 64;
-const URL_FORM: &str = "; desired format: https://host[/path]";
+const URL_FORMAT_HINT: &str = "; desired format: https://host[/path]";
 
 /// Validates a list of webhooks.
 pub(super) fn webhooks(obj: &Value, mutating: bool, errors: &mut ErrorList) {
@@ -51,7 +51,7 @@ fn webhook(hook: &Node<'_>, mutating: bool, errors: &mut ErrorList) {
         hook.one_of("reinvocationPolicy", &["IfNeeded", "Never"], errors);
     }
     let config = hook.get("clientConfig");
-    match (config.given("url"), config.given("service")) {
+    match (config.get_opt("url"), config.get_opt("service")) {
         (Some(url), None) => webhook_url(&url, errors),
         (None, Some(service)) => webhook_service(&service, errors),
         _ => errors.push(field::required(&config.path, "exactly one of url or service is required")),
@@ -64,29 +64,29 @@ fn qualified_name(at: &Path, name: &str, errors: &mut ErrorList) {
         errors.push(field::required(at, ""));
         return;
     }
-    let wrong = names::is_dns1123_subdomain(name);
-    if !wrong.is_empty() {
-        errors.push(field::invalid(at, name, wrong.join(",")));
+    let messages = names::is_dns1123_subdomain(name);
+    if !messages.is_empty() {
+        errors.push(field::invalid(at, name, messages.join(",")));
     } else if name.split('.').count() < 3 {
         errors.push(field::invalid(at, name, "should be a domain with at least three segments separated by dots"));
     }
 }
 
 fn review_versions(versions: &Node<'_>, errors: &mut ErrorList) {
-    let given = versions.items();
-    if given.is_empty() {
+    let items = versions.items();
+    if items.is_empty() {
         errors.push(field::required(&versions.path, "must specify one of v1, v1beta1"));
         return;
     }
     let mut seen = HashSet::new();
-    for version in &given {
+    for version in &items {
         let text = version.text();
         if seen.contains(&text) {
             errors.push(field::invalid(&version.path, text, "duplicate version"));
             continue;
         }
         seen.insert(text);
-        version.is_named(names::is_dns1035_label, errors);
+        version.check_as_name(names::is_dns1035_label, errors);
     }
     if !seen.iter().any(|v| REVIEW_VERSIONS.contains(v)) {
         errors.push(field::invalid(&versions.path, versions.value, "must include at least one of v1, v1beta1"));
@@ -101,24 +101,24 @@ pub(crate) fn webhook_url(url: &Node<'_>, errors: &mut ErrorList) {
     let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
     let authority = rest.split('/').next().unwrap_or_default();
     let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let mut wrong = |is: bool, value: &str, why: &str| {
-        if is {
-            errors.push(field::invalid(&url.path, value, why));
+    let mut invalid_if = |condition: bool, value: &str, detail: &str| {
+        if condition {
+            errors.push(field::invalid(&url.path, value, detail));
         }
     };
-    wrong(scheme != "https", scheme, &format!("'https' is the only allowed URL scheme{URL_FORM}"));
-    wrong(host.is_empty(), host, &format!("host must be specified{URL_FORM}"));
-    wrong(!user.is_empty(), user, "user information is not permitted in the URL");
-    wrong(!fragment.is_empty(), fragment, "fragments are not permitted in the URL");
-    wrong(!query.is_empty(), query, "query parameters are not permitted in the URL");
+    invalid_if(scheme != "https", scheme, &format!("'https' is the only allowed URL scheme{URL_FORMAT_HINT}"));
+    invalid_if(host.is_empty(), host, &format!("host must be specified{URL_FORMAT_HINT}"));
+    invalid_if(!user.is_empty(), user, "user information is not permitted in the URL");
+    invalid_if(!fragment.is_empty(), fragment, "fragments are not permitted in the URL");
+    invalid_if(!query.is_empty(), query, "query parameters are not permitted in the URL");
 }
 
 /// Validates the port of a Service that the API server calls.
 pub(crate) fn service_port(service: &Node<'_>, errors: &mut ErrorList) {
-    let wrong = names::is_port_number(service.int("port"));
-    if !wrong.is_empty() {
-        let why = format!("port is not valid: {}", wrong.join(", "));
-        errors.push(field::invalid(&service.path.child("port"), &service.int("port"), why));
+    let messages = names::is_port_number(service.int("port"));
+    if !messages.is_empty() {
+        let detail = format!("port is not valid: {}", messages.join(", "));
+        errors.push(field::invalid(&service.path.child("port"), &service.int("port"), detail));
     }
 }
 
@@ -141,29 +141,29 @@ pub(crate) fn webhook_service(service: &Node<'_>, errors: &mut ErrorList) {
     }
     let inner = path.get(1..).unwrap_or_default();
     let inner = inner.strip_suffix('/').unwrap_or(inner);
-    for (i, step) in inner.split('/').enumerate() {
-        if step.is_empty() {
+    for (i, segment) in inner.split('/').enumerate() {
+        if segment.is_empty() {
             errors.push(field::invalid(&at, path, format!("segment[{i}] may not be empty")));
             continue;
         }
-        let wrong = names::is_dns1123_subdomain(step);
-        errors.extend(wrong.into_iter().map(|m| field::invalid(&at, path, format!("segment[{i}]: {m}"))));
+        let messages = names::is_dns1123_subdomain(segment);
+        errors.extend(messages.into_iter().map(|m| field::invalid(&at, path, format!("segment[{i}]: {m}"))));
     }
 }
 
 fn match_conditions(conditions: &Node<'_>, has_params: bool, errors: &mut ErrorList) {
-    let given = conditions.items();
-    let names = (!given.is_empty()).then(|| Names::new(has_params).with_authorizer());
-    if given.len() > MAX_CONDITIONS {
-        errors.push(field::too_many(&conditions.path, given.len(), MAX_CONDITIONS));
+    let items = conditions.items();
+    let env = (!items.is_empty()).then(|| Environment::new(has_params).with_authorizer());
+    if items.len() > MAX_CONDITIONS {
+        errors.push(field::too_many(&conditions.path, items.len(), MAX_CONDITIONS));
     }
     let mut seen = HashSet::new();
-    for condition in given {
-        match (condition.str("expression").trim(), &names) {
+    for condition in items {
+        match (condition.str("expression").trim(), &env) {
             ("", _) | (_, None) => errors.push(field::required(&condition.path.child("expression"), "")),
-            (expression, Some(names)) => {
-                if let Err(why) = names.compile(expression, &[Type::Bool]) {
-                    errors.push(field::invalid(&condition.path.child("expression"), expression, why));
+            (expression, Some(env)) => {
+                if let Err(detail) = env.compile(expression, &[Type::Bool]) {
+                    errors.push(field::invalid(&condition.path.child("expression"), expression, detail));
                 }
             }
         }
@@ -178,14 +178,14 @@ fn match_conditions(conditions: &Node<'_>, has_params: bool, errors: &mut ErrorL
 
 fn rule_with_operations(rule: &Node<'_>, errors: &mut ErrorList) {
     rule.required("operations", errors);
-    alone(rule, "operations", "operations", errors);
+    wildcard_is_exclusive(rule, "operations", "operations", errors);
     for operation in rule.list("operations").iter().filter(|o| !OPERATIONS.contains(&o.text())) {
         errors.push(field::not_supported(&operation.path, operation.text(), OPERATIONS));
     }
     rule.required("apiGroups", errors);
-    alone(rule, "apiGroups", "API groups", errors);
+    wildcard_is_exclusive(rule, "apiGroups", "API groups", errors);
     rule.required("apiVersions", errors);
-    alone(rule, "apiVersions", "API versions", errors);
+    wildcard_is_exclusive(rule, "apiVersions", "API versions", errors);
     for version in rule.list("apiVersions").iter().filter(|v| v.text().is_empty()) {
         errors.push(field::required(&version.path, ""));
     }
@@ -194,72 +194,72 @@ fn rule_with_operations(rule: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A `*` matches everything, so it must be the only entry.
-fn alone(rule: &Node<'_>, key: &str, what: &str, errors: &mut ErrorList) {
+fn wildcard_is_exclusive(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList) {
     let list = rule.list(key);
     if list.len() > 1 && list.iter().any(|item| item.text() == "*") {
-        rule.invalid(key, format!("if '*' is present, must not specify other {what}"), errors);
+        rule.invalid(key, format!("if '*' is present, must not specify other {noun}"), errors);
     }
 }
 
 fn resources(rule: &Node<'_>, errors: &mut ErrorList) {
     rule.required("resources", errors);
-    let given = rule.list("resources");
-    let (mut all_of, mut of_all) = (Vec::new(), Vec::new());
-    let mut plain = false;
-    for node in &given {
+    let items = rule.list("resources");
+    let (mut with_any_subresource, mut with_any_resource) = (Vec::new(), Vec::new());
+    let mut has_bare_resource = false;
+    for node in &items {
         let text = node.text();
         if text.is_empty() {
             errors.push(field::required(&node.path, ""));
             continue;
         }
         let Some((resource, sub)) = text.split_once('/') else {
-            plain = text != "*";
+            has_bare_resource = text != "*";
             continue;
         };
-        if all_of.contains(&resource) {
-            let why = format!("if '{resource}/*' is present, must not specify {text}");
-            errors.push(field::invalid(&node.path, text, why));
+        if with_any_subresource.contains(&resource) {
+            let detail = format!("if '{resource}/*' is present, must not specify {text}");
+            errors.push(field::invalid(&node.path, text, detail));
         }
-        if of_all.contains(&sub) {
-            let why = format!("if '*/{sub}' is present, must not specify {text}");
-            errors.push(field::invalid(&node.path, text, why));
+        if with_any_resource.contains(&sub) {
+            let detail = format!("if '*/{sub}' is present, must not specify {text}");
+            errors.push(field::invalid(&node.path, text, detail));
         }
         if sub == "*" {
-            all_of.push(resource);
+            with_any_subresource.push(resource);
         }
         if resource == "*" {
-            of_all.push(sub);
+            with_any_resource.push(sub);
         }
     }
-    let has = |text: &str| given.iter().any(|node| node.text() == text);
-    if given.len() > 1 && has("*/*") {
+    let has = |text: &str| items.iter().any(|node| node.text() == text);
+    if items.len() > 1 && has("*/*") {
         rule.invalid("resources", "if '*/*' is present, must not specify other resources", errors);
     }
-    if has("*") && plain {
-        let why = "if '*' is present, must not specify other resources without subresources";
-        rule.invalid("resources", why, errors);
+    if has("*") && has_bare_resource {
+        let detail = "if '*' is present, must not specify other resources without subresources";
+        rule.invalid("resources", detail, errors);
     }
 }
 
 /// Validates the match criteria of a policy or binding.
-pub(super) fn match_resources(matched: &Node<'_>, errors: &mut ErrorList) {
-    if matched.has("matchPolicy") {
-        matched.one_of("matchPolicy", &["Equivalent", "Exact"], errors);
+pub(super) fn match_resources(criteria: &Node<'_>, errors: &mut ErrorList) {
+    if criteria.has("matchPolicy") {
+        criteria.one_of("matchPolicy", &["Equivalent", "Exact"], errors);
     } else {
-        errors.push(field::required(&matched.path.child("matchPolicy"), ""));
+        errors.push(field::required(&criteria.path.child("matchPolicy"), ""));
     }
     for key in ["namespaceSelector", "objectSelector"] {
-        if matched.has(key) {
-            matched.selector(key, errors);
+        if criteria.has(key) {
+            criteria.selector(key, errors);
         } else {
-            errors.push(field::required(&matched.path.child(key), ""));
+            errors.push(field::required(&criteria.path.child(key), ""));
         }
     }
     for list in ["resourceRules", "excludeResourceRules"] {
-        for rule in matched.list(list) {
+        for rule in criteria.list(list) {
             let mut seen = HashSet::new();
             for name in rule.list("resourceNames") {
-                name.is_named(names::is_path_segment, errors);
+                name.check_as_name(names::is_path_segment, errors);
                 if seen.contains(&name.text()) {
                     errors.push(field::duplicate(&name.path, name.text()));
                 }
@@ -271,9 +271,9 @@ pub(super) fn match_resources(matched: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// A mutating policy may not match DELETE.
-pub(super) fn mutating_operations(matched: &Node<'_>, errors: &mut ErrorList) {
-    let at = matched.path.child("resourceRules").child("operations");
-    for rule in matched.list("resourceRules") {
+pub(super) fn mutating_operations(criteria: &Node<'_>, errors: &mut ErrorList) {
+    let at = criteria.path.child("resourceRules").child("operations");
+    for rule in criteria.list("resourceRules") {
         for operation in rule.list("operations").iter().filter(|o| !MUTATING_OPERATIONS.contains(&o.text())) {
             errors.push(field::not_supported(&at, operation.text(), MUTATING_OPERATIONS));
         }
@@ -282,16 +282,16 @@ pub(super) fn mutating_operations(matched: &Node<'_>, errors: &mut ErrorList) {
 
 /// Validates the fields common to both policy kinds, ahead of their validations or mutations. Returns the variables
 /// available to those.
-pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) -> Names {
+pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) -> Environment {
     if spec.has("failurePolicy") {
         spec.one_of("failurePolicy", &["Fail", "Ignore"], errors);
     } else {
         errors.push(field::required(&spec.path.child("failurePolicy"), ""));
     }
-    if let Some(kind) = spec.given("paramKind") {
+    if let Some(kind) = spec.get_opt("paramKind") {
         param_kind(&kind, errors);
     }
-    match spec.given("matchConstraints") {
+    match spec.get_opt("matchConstraints") {
         None => errors.push(field::required(&spec.path.child("matchConstraints"), "")),
         Some(constraints) => {
             match_resources(&constraints, errors);
@@ -303,9 +303,9 @@ pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) ->
     }
     let has_params = spec.has("paramKind");
     match_conditions(&spec.get("matchConditions"), has_params, errors);
-    let mut names = Names::new(has_params).with_authorizer();
+    let mut env = Environment::new(has_params).with_authorizer();
     if mutating {
-        names = names.with_patches();
+        env = env.with_patches();
     }
     for variable in spec.list("variables") {
         let name = variable.str("name");
@@ -314,30 +314,30 @@ pub(super) fn policy(spec: &Node<'_>, mutating: bool, errors: &mut ErrorList) ->
         } else if !is_identifier(name) {
             variable.invalid("name", "must be a valid CEL identifier", errors);
         }
-        let ty = expression(&variable, "expression", &names, &[], "expression is not specified", errors);
-        names = names.with_variable(name, ty);
+        let ty = expression(&variable, "expression", &env, &[], "expression is not specified", errors);
+        env = env.with_variable(name, ty);
     }
-    names
+    env
 }
 
-/// Requires an expression with one of the `wanted` types, and returns its type.
+/// Requires an expression with one of the `expected` types, and returns its type.
 pub(super) fn expression(
     parent: &Node<'_>,
     key: &str,
-    names: &Names,
-    wanted: &[Type],
-    missing: &str,
+    env: &Environment,
+    expected: &[Type],
+    missing_detail: &str,
     errors: &mut ErrorList,
 ) -> Type {
     let text = parent.str(key);
     if text.trim().is_empty() {
-        errors.push(field::required(&parent.path.child(key), missing));
+        errors.push(field::required(&parent.path.child(key), missing_detail));
         return Type::Dyn;
     }
-    match names.compile(text, wanted) {
+    match env.compile(text, expected) {
         Ok(expression) => expression.output().clone(),
-        Err(why) => {
-            parent.invalid(key, why, errors);
+        Err(detail) => {
+            parent.invalid(key, detail, errors);
             Type::Dyn
         }
     }
@@ -355,26 +355,26 @@ fn param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
         if version.contains('/') {
             errors.push(field::invalid(&at, text, format!("unexpected GroupVersion string: {text}")));
         } else {
-            let mut wrong = |value: &str, messages: Vec<String>| {
+            let mut report = |value: &str, messages: Vec<String>| {
                 if !messages.is_empty() {
                     errors.push(field::invalid(&at, value, messages.join(",")));
                 }
             };
             if !group.is_empty() {
-                wrong(group, names::is_dns1123_subdomain(group));
+                report(group, names::is_dns1123_subdomain(group));
             }
             if version.is_empty() {
-                wrong(text, vec!["version must be specified".to_owned()]);
+                report(text, vec!["version must be specified".to_owned()]);
             } else {
-                wrong(version, names::is_dns1035_label(version));
+                report(version, names::is_dns1035_label(version));
             }
         }
     }
     if kind.required("kind", errors) {
-        let wrong = names::is_dns1035_label(&kind.str("kind").to_lowercase());
-        if !wrong.is_empty() {
-            let why = format!("may have mixed case, but should otherwise match: {}", wrong.join(","));
-            kind.invalid("kind", why, errors);
+        let messages = names::is_dns1035_label(&kind.str("kind").to_lowercase());
+        if !messages.is_empty() {
+            let detail = format!("may have mixed case, but should otherwise match: {}", messages.join(","));
+            kind.invalid("kind", detail, errors);
         }
     }
 }
@@ -382,27 +382,27 @@ fn param_kind(kind: &Node<'_>, errors: &mut ErrorList) {
 /// Validates the fields common to both binding kinds.
 pub(super) fn binding(spec: &Node<'_>, errors: &mut ErrorList) {
     spec.required_name("policyName", names::is_dns1123_subdomain, errors);
-    if let Some(reference) = spec.given("paramRef") {
+    if let Some(reference) = spec.get_opt("paramRef") {
         param_ref(&reference, errors);
     }
-    if let Some(matched) = spec.given("matchResources") {
-        match_resources(&matched, errors);
+    if let Some(criteria) = spec.get_opt("matchResources") {
+        match_resources(&criteria, errors);
     }
 }
 
 fn param_ref(reference: &Node<'_>, errors: &mut ErrorList) {
     const EXCLUSIVE: &str = "name and selector are mutually exclusive";
-    let named = !reference.is_empty("name");
-    if named {
-        reference.named("name", names::is_path_segment, errors);
+    let has_name = !reference.is_empty("name");
+    if has_name {
+        reference.check_name("name", names::is_path_segment, errors);
     }
     if reference.has("selector") {
         reference.selector("selector", errors);
-        if named {
+        if has_name {
             errors.push(field::forbidden(&reference.path.child("name"), EXCLUSIVE));
             errors.push(field::forbidden(&reference.path.child("selector"), EXCLUSIVE));
         }
-    } else if !named {
+    } else if !has_name {
         errors.push(field::required(&reference.path, "one of name or selector must be specified"));
     }
     reference.required_one_of("parameterNotFoundAction", &["Deny", "Allow"], errors);

@@ -15,14 +15,14 @@ use crate::conditions;
 use crate::definition::Definition;
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("admissionregistration.k8s.io", "v1", "ValidatingAdmissionPolicy", "validatingadmissionpolicies")
-        .free_finalizers()
-        .names(NameRule::Configuration)
-        .cluster()
+        .allow_any_finalizer()
+        .name_rule(NameRule::Configuration)
+        .cluster_scoped()
         .category("api-extensions")
         .generation()
         .status(Strategy::checked(validate_status).resets(&["metadata"]))
@@ -37,13 +37,13 @@ static TABLE: &[TableColumn] = &[
     column(
         "Validations",
         "integer",
-        words("Validations indicates the number of validation rules defined in this configuration"),
+        literal("Validations indicates the number of validation rules defined in this configuration"),
         |o, _| cells::count(o, "spec.validations"),
     ),
     column(
         "ParamKind",
         "string",
-        words("ParamKind specifies the kind of resources used to parameterize this policy"),
+        literal("ParamKind specifies the kind of resources used to parameterize this policy"),
         |o, _| param_kind(o).into(),
     ),
     AGE,
@@ -59,24 +59,24 @@ pub(crate) fn param_kind(policy: &Value) -> String {
 
 const MAX_AUDIT_ANNOTATIONS: usize = 20;
 /// In bytes.
-const MAX_AUDIT_VALUE: usize = 5 * 1024;
+const MAX_AUDIT_VALUE_BYTES: usize = 5 * 1024;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
-    let names = super::validate::policy(&spec, false, errors);
+    let spec = Node::field(obj, "spec");
+    let env = super::validate::policy(&spec, false, errors);
     if spec.is_empty("validations") && spec.is_empty("auditAnnotations") {
         for key in ["validations", "auditAnnotations"] {
-            spec.required_as(key, "validations or auditAnnotations must contain at least one item", errors);
+            spec.required_with_detail(key, "validations or auditAnnotations must contain at least one item", errors);
         }
     }
     for validation in spec.list("validations") {
-        expression(&validation, "expression", &names, &[Type::Bool], "expression is not specified", errors);
+        expression(&validation, "expression", &env, &[Type::Bool], "expression is not specified", errors);
         for key in ["messageExpression", "message"] {
             let text = validation.str(key);
             if !text.is_empty() && text.trim().is_empty() {
                 validation.invalid(key, "must be non-empty if specified", errors);
             } else if !text.is_empty() && key == "messageExpression" {
-                expression(&validation, key, &names.clone().of_message(), &[Type::String], "", errors);
+                expression(&validation, key, &env.clone().for_message_expression(), &[Type::String], "", errors);
             }
         }
         if validation.str("message").trim().contains(['\n', '\r']) {
@@ -86,8 +86,8 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     }
     let annotations = spec.list("auditAnnotations");
     if annotations.len() > MAX_AUDIT_ANNOTATIONS {
-        let why = format!("must not have more than {MAX_AUDIT_ANNOTATIONS} auditAnnotations");
-        spec.invalid("auditAnnotations", why, errors);
+        let detail = format!("must not have more than {MAX_AUDIT_ANNOTATIONS} auditAnnotations");
+        spec.invalid("auditAnnotations", detail, errors);
     }
     let mut seen = HashSet::new();
     for annotation in annotations {
@@ -95,15 +95,15 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         if name.is_empty() {
             errors.push(field::invalid(&at, key, "requires metadata.name be non-empty"));
         } else {
-            let full = format!("{name}/{key}");
-            errors.extend(names::is_qualified_name(&full).into_iter().map(|m| field::invalid(&at, &full, m)));
+            let qualified = format!("{name}/{key}");
+            errors.extend(names::is_qualified_name(&qualified).into_iter().map(|m| field::invalid(&at, &qualified, m)));
         }
-        if annotation.str("valueExpression").trim().len() > MAX_AUDIT_VALUE {
-            let why = format!("must not exceed {MAX_AUDIT_VALUE} bytes in length");
-            errors.push(field::required(&annotation.path.child("valueExpression"), why));
+        if annotation.str("valueExpression").trim().len() > MAX_AUDIT_VALUE_BYTES {
+            let detail = format!("must not exceed {MAX_AUDIT_VALUE_BYTES} bytes in length");
+            errors.push(field::required(&annotation.path.child("valueExpression"), detail));
         } else {
-            let wanted = [Type::String, Type::Null];
-            expression(&annotation, "valueExpression", &names, &wanted, "valueExpression is not specified", errors);
+            let expected = [Type::String, Type::Null];
+            expression(&annotation, "valueExpression", &env, &expected, "valueExpression is not specified", errors);
         }
         if seen.contains(&key) {
             errors.push(field::duplicate(&at, key));
@@ -113,7 +113,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     for warning in status.get("typeChecking").list("expressionWarnings") {
         warning.required("warning", errors);
         if warning.str("fieldRef").trim().is_empty() {

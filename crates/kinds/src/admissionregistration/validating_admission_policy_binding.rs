@@ -9,7 +9,7 @@ use trireme_machinery::field::{self, ErrorList};
 use crate::cells;
 use crate::definition::Definition;
 use crate::rules::NameRule;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -19,9 +19,9 @@ pub(crate) fn definition() -> Definition {
         "ValidatingAdmissionPolicyBinding",
         "validatingadmissionpolicybindings",
     )
-    .free_finalizers()
-    .names(NameRule::Configuration)
-    .cluster()
+    .allow_any_finalizer()
+    .name_rule(NameRule::Configuration)
+    .cluster_scoped()
     .category("api-extensions")
     .generation()
     .conditional_update()
@@ -35,13 +35,13 @@ static TABLE: &[TableColumn] = &[
     column(
         "PolicyName",
         "string",
-        words("PolicyName indicates the policy definition which the policy binding binded to"),
+        literal("PolicyName indicates the policy definition which the policy binding binded to"),
         |o, _| cells::text(o, "spec.policyName"),
     ),
     column(
         "ParamRef",
         "string",
-        words("ParamRef indicates the param resource which sets the configuration param"),
+        literal("ParamRef indicates the param resource which sets the configuration param"),
         |o, _| param_ref(o).into(),
     ),
     AGE,
@@ -60,7 +60,7 @@ pub(crate) fn param_ref(binding: &Value) -> String {
 const ACTIONS: &[&str] = &["Audit", "Deny", "Warn"];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     super::validate::binding(&spec, errors);
     let mut seen = HashSet::new();
     for action in spec.list("validationActions") {
@@ -74,9 +74,9 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         seen.insert(text);
     }
     if seen.contains(&"Deny") && seen.contains(&"Warn") {
-        let why = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
+        let detail = "must not contain both Deny and Warn (repeating the same validation failure information in the API \
                    response and headers serves no purpose)";
-        spec.invalid("validationActions", why, errors);
+        spec.invalid("validationActions", detail, errors);
     }
     spec.required("validationActions", errors);
 }

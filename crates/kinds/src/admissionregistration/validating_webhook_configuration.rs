@@ -3,7 +3,7 @@
 use crate::cells;
 use crate::definition::Definition;
 use crate::rules::NameRule;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
@@ -15,9 +15,9 @@ pub(crate) fn definition() -> Definition {
         "ValidatingWebhookConfiguration",
         "validatingwebhookconfigurations",
     )
-    .free_finalizers()
-    .names(NameRule::Configuration)
-    .cluster()
+    .allow_any_finalizer()
+    .name_rule(NameRule::Configuration)
+    .cluster_scoped()
     .category("api-extensions")
     .generation()
     .conditional_update()
@@ -32,7 +32,7 @@ static TABLE: &[TableColumn] = &[
     column(
         "Webhooks",
         "integer",
-        words("Webhooks indicates the number of webhooks registered in this configuration"),
+        literal("Webhooks indicates the number of webhooks registered in this configuration"),
         |o, _| cells::count(o, "webhooks"),
     ),
     AGE,

@@ -1,7 +1,7 @@
 //! Validates the CA bundle of a conversion webhook.
 //!
-//! A definition may start with a placeholder that an injector replaces. It is established only then, and cannot return to
-//! an invalid bundle.
+//! A definition may start with a placeholder that an injector replaces. It is established only then, and cannot return
+//! to an invalid bundle.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -21,11 +21,11 @@ pub(super) fn validate(definition: &Value) -> Option<field::Error> {
     if bundle.is_empty() || blocks.iter().any(is_certificate) {
         return None;
     }
-    let why = if blocks.is_empty() {
+    let detail = if blocks.is_empty() {
         "unable to parse bytes as PEM block"
     } else {
         "no valid certificate authority data seen"
     };
     let at = Path::new("spec").child("conversion").child("webhookClientConfig").child("caBundle");
-    Some(field::invalid(&at, bundle, format!("unable to load root certificates: {why}")))
+    Some(field::invalid(&at, bundle, format!("unable to load root certificates: {detail}")))
 }

@@ -18,10 +18,10 @@ pub const CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apiextensions.k8s.io", "v1", "CustomResourceDefinition", "customresourcedefinitions")
-        .free_finalizers()
-        .terminates()
-        .cluster()
-        .short(&["crd", "crds"])
+        .allow_any_finalizer()
+        .has_terminating_phase()
+        .cluster_scoped()
+        .short_names(&["crd", "crds"])
         .category("api-extensions")
         .stored_at("apiextensions.k8s.io/customresourcedefinitions")
         .generation()
@@ -35,11 +35,11 @@ struct CustomResourceDefinition;
 
 impl Hooks for CustomResourceDefinition {
     fn prepare_create(&self, definition: &mut Value, _: &Context<'_>) {
-        note_stored(definition);
+        record_stored_version(definition);
     }
 
     fn prepare_update(&self, new: &mut Value, _: &Value, _: &Context<'_>) {
-        note_stored(new);
+        record_stored_version(new);
     }
 
     fn prepare_termination(&self, new: &mut Value, old: &Value, now: Timestamp) {
@@ -63,14 +63,14 @@ impl Hooks for CustomResourceDefinition {
     }
 
     fn warnings(&self, definition: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let known = old.map(odd).unwrap_or_default();
-        odd(definition).into_iter().filter(|warning| !known.contains(warning)).collect()
+        let old_warnings = old.map(schema_warnings).unwrap_or_default();
+        schema_warnings(definition).into_iter().filter(|warning| !old_warnings.contains(warning)).collect()
     }
 }
 
 /// Adds the storage version to the stored versions.
-fn note_stored(definition: &mut Value) {
-    let versions = Node::of(definition, "spec").list("versions");
+fn record_stored_version(definition: &mut Value) {
+    let versions = Node::field(definition, "spec").list("versions");
     let Some(storage) = versions.iter().find(|version| version.flag("storage")).map(|version| version.str("name"))
     else {
         return;
@@ -84,14 +84,14 @@ fn note_stored(definition: &mut Value) {
 }
 
 /// Warnings about schema settings that have no effect, or not the expected one.
-fn odd(definition: &Value) -> Vec<String> {
-    let versions = Node::of(definition, "spec").list("versions");
+fn schema_warnings(definition: &Value) -> Vec<String> {
+    let versions = Node::field(definition, "spec").list("versions");
     let schema = |version: &Node<'_>| version.get("schema").get("openAPIV3Schema").value.clone();
     let mut schemas: Vec<Value> = versions.iter().map(schema).collect();
     schemas.dedup();
     let (mut formats, mut sets) = (Vec::new(), Vec::new());
     for props in schemas.into_iter().filter_map(|schema| serde_json::from_value::<Props>(schema).ok()) {
-        for props in props.all() {
+        for props in props.subschemas() {
             if !props.format.is_empty() && !formats::is_known(&props.ty, &props.format) {
                 formats.push(format!("unrecognized format \"{}\"", props.format));
             }

@@ -3,22 +3,22 @@
 use serde_json::{Value, json};
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, absent, empty, ensure, text};
+use crate::defaults::{Object, ensure, set_if_absent, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.CustomResourceDefinition", definition),
-    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.ServiceReference", |o| absent(o, "port", 443)),
+    ("io.k8s.apiextensions-apiserver.pkg.apis.apiextensions.v1.ServiceReference", |o| set_if_absent(o, "port", 443)),
 ];
 
 fn definition(definition: &mut Object) {
     let Some(spec) = ensure(definition, "spec") else { return };
-    absent(spec, "conversion", json!({"strategy": "None"}));
+    set_if_absent(spec, "conversion", json!({"strategy": "None"}));
     if let Some(names) = ensure(spec, "names") {
         let kind = text(names, "kind").to_owned();
         if !kind.is_empty() {
-            empty(names, "singular", kind.to_lowercase());
-            empty(names, "listKind", format!("{kind}List"));
+            set_if_empty(names, "singular", kind.to_lowercase());
+            set_if_empty(names, "listKind", format!("{kind}List"));
         }
     }
     let stored = spec
@@ -27,6 +27,6 @@ fn definition(definition: &mut Object) {
         .and_then(|vs| vs.iter().find(|v| v["storage"] == true))
         .map(|v| v["name"].clone());
     if let (Some(stored), Some(status)) = (stored, ensure(definition, "status")) {
-        empty(status, "storedVersions", json!([stored]));
+        set_if_empty(status, "storedVersions", json!([stored]));
     }
 }

@@ -14,14 +14,14 @@ pub(crate) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
         Value::Object(map) => {
             if props.embedded {
                 for key in ["apiVersion", "kind"] {
-                    named(key, map.get(key), &at.child(key), errors);
+                    validate_type_meta_field(key, map.get(key), &at.child(key), errors);
                 }
                 if let Some(Value::Object(fields)) = map.get("metadata") {
-                    errors.extend(of_metadata(fields.clone(), &at.child("metadata")));
+                    errors.extend(validate_metadata(fields.clone(), &at.child("metadata")));
                 }
             }
             for (key, value) in map {
-                let Some(Child::Known(child)) = props.child(key) else { continue };
+                let Some(Child::Schema(child)) = props.child(key) else { continue };
                 let at = if props.properties.contains_key(key.as_str()) { at.child(key) } else { at.key(key) };
                 validate(child, value, &at, errors);
             }
@@ -37,13 +37,13 @@ pub(crate) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
 }
 
 /// Neither a name nor a namespace is required.
-fn of_metadata(mut fields: Map<String, Value>, at: &Path) -> ErrorList {
+fn validate_metadata(mut fields: Map<String, Value>, at: &Path) -> ErrorList {
     fields.entry("name").or_insert_with(|| "unnamed".into());
     let namespaced = fields.contains_key("namespace");
     metadata::validate_with(&fields.into(), namespaced, |name, prefix| NameRule::PathSegment.check(name, prefix), at)
 }
 
-fn named(key: &str, value: Option<&Value>, at: &Path, errors: &mut ErrorList) {
+fn validate_type_meta_field(key: &str, value: Option<&Value>, at: &Path, errors: &mut ErrorList) {
     let Some(value) = value else { return errors.push(field::required(at, "")) };
     let Some(text) = value.as_str() else { return errors.push(field::invalid(at, value, "must be a string")) };
     if text.is_empty() {
@@ -55,9 +55,9 @@ fn named(key: &str, value: Option<&Value>, at: &Path, errors: &mut ErrorList) {
         }
         return;
     }
-    let wrong = names::is_dns1035_label(&text.to_lowercase());
-    if !wrong.is_empty() {
-        let why = format!("may have mixed case, but should otherwise match: {}", wrong.join(","));
-        errors.push(field::invalid(at, text, why));
+    let messages = names::is_dns1035_label(&text.to_lowercase());
+    if !messages.is_empty() {
+        let detail = format!("may have mixed case, but should otherwise match: {}", messages.join(","));
+        errors.push(field::invalid(at, text, detail));
     }
 }

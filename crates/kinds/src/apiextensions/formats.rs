@@ -31,7 +31,7 @@ const UNITS: [(&[&str], &str, i64); 8] = [
 /// Whether this format applies to this type. Other formats are ignored.
 pub(super) fn is_known(ty: &str, format: &str) -> bool {
     match ty {
-        "" | "string" => check(format).is_some(),
+        "" | "string" => validator(format).is_some(),
         "integer" => matches!(format, "int32" | "int64"),
         "number" => matches!(format, "float" | "double"),
         _ => false,
@@ -39,12 +39,12 @@ pub(super) fn is_known(ty: &str, format: &str) -> bool {
 }
 
 /// Whether a string is valid in a format.
-pub(super) fn fits(format: &str, text: &str) -> bool {
-    check(format).is_none_or(|fits| fits(text))
+pub(super) fn is_valid(format: &str, text: &str) -> bool {
+    validator(format).is_none_or(|validate| validate(text))
 }
 
 /// Whether a number is in range for this type and format.
-pub(super) fn holds(ty: &str, format: &str, number: f64) -> bool {
+pub(super) fn is_in_range(ty: &str, format: &str, number: f64) -> bool {
     match (ty, format) {
         ("integer", "int32") => f64::from(number as i32) == number,
         ("integer", _) => number as i64 as f64 == number,
@@ -54,19 +54,20 @@ pub(super) fn holds(ty: &str, format: &str, number: f64) -> bool {
 }
 
 /// Parses a duration in Go's or Scala's notation (`3 days`, `1w2d`) into nanoseconds.
-pub(super) fn duration(text: &str) -> Option<i64> {
+pub(super) fn parse_duration(text: &str) -> Option<i64> {
     static TERM: LazyLock<Option<Regex>> = LazyLock::new(|| Regex::new(r"([0-9]+)\s*([A-Za-zµ]+)").ok());
     let nanos = |term: regex::Captures<'_>| {
         let unit = term[2].to_ascii_lowercase();
-        let (.., each) = UNITS.iter().find(|(symbols, name, _)| symbols.contains(&&*unit) || unit.starts_with(name))?;
-        Some(term[1].parse::<i64>().ok()?.saturating_mul(*each))
+        let (.., unit_nanos) =
+            UNITS.iter().find(|(symbols, name, _)| symbols.contains(&&*unit) || unit.starts_with(name))?;
+        Some(term[1].parse::<i64>().ok()?.saturating_mul(*unit_nanos))
     };
     let as_scala = || TERM.as_ref()?.captures_iter(text).filter_map(nanos).reduce(i64::saturating_add);
     trireme_machinery::duration::parse(text).ok().or_else(as_scala)
 }
 
 /// The validator for a string format. Dashes in the format's name are ignored.
-fn check(format: &str) -> Option<fn(&str) -> bool> {
+fn validator(format: &str) -> Option<fn(&str) -> bool> {
     Some(match format.replace('-', "").as_str() {
         "bsonobjectid" => |text| is_match!(text, "^[[:xdigit:]]{24}$"),
         "byte" => |text| text.len().is_multiple_of(4) && is_match!(text, "^[A-Za-z0-9+/]+={0,2}$"),
@@ -74,7 +75,7 @@ fn check(format: &str) -> Option<fn(&str) -> bool> {
         "creditcard" => is_credit_card,
         "date" => is_date,
         "datetime" => is_date_time,
-        "duration" => |text| duration(text).is_some(),
+        "duration" => |text| parse_duration(text).is_some(),
         "email" => is_email,
         "hexcolor" => |text| is_match!(text, "^#?([[:xdigit:]]{3}){1,2}$"),
         "hostname" => is_hostname,
@@ -136,18 +137,18 @@ fn is_hostname(text: &str) -> bool {
 
 /// The number of bits in an IP address. IPv4 octets may have leading zeros.
 fn address_bits(text: &str) -> Option<u8> {
-    if text.split('.').count() == 4 && text.split('.').all(|number| decimal(number).is_some()) {
+    if text.split('.').count() == 4 && text.split('.').all(|number| parse_decimal(number).is_some()) {
         return Some(32);
     }
     text.parse::<Ipv6Addr>().ok().map(|_| 128)
 }
 
-fn decimal(text: &str) -> Option<u8> {
+fn parse_decimal(text: &str) -> Option<u8> {
     text.parse().ok().filter(|_| !text.starts_with('+'))
 }
 
 fn is_cidr(text: &str) -> bool {
-    let bits = text.split_once('/').and_then(|(address, prefix)| address_bits(address).zip(decimal(prefix)));
+    let bits = text.split_once('/').and_then(|(address, prefix)| address_bits(address).zip(parse_decimal(prefix)));
     bits.is_some_and(|(address, prefix)| prefix <= address)
 }
 
@@ -162,7 +163,7 @@ fn is_mac(text: &str) -> bool {
 
 fn is_rgb_color(text: &str) -> bool {
     let Some(parts) = text.strip_prefix("rgb(").and_then(|rest| rest.strip_suffix(')')) else { return false };
-    let is_byte = |part: &str| decimal(part).is_some_and(|number| number.to_string() == part);
+    let is_byte = |part: &str| parse_decimal(part).is_some_and(|number| number.to_string() == part);
     parts.split(',').count() == 3 && parts.split(',').map(str::trim).all(is_byte)
 }
 
@@ -183,11 +184,12 @@ fn is_isbn13(text: &str) -> bool {
 
 /// The number of a known issuer, with Luhn's check digit.
 fn is_credit_card(text: &str) -> bool {
-    const ISSUED: &str =
+    const ISSUER_PATTERN: &str =
         "^(4.{12}(...)?|5[1-5].{14}|6(011|5..).{12}|3[47].{13}|3(0[0-5]|[68].).{11}|(2131|1800|35...).{11})$";
     let digits: String = text.chars().filter(char::is_ascii_digit).collect();
-    let weighted = digits.bytes().rev().zip([1, 2].into_iter().cycle()).map(|(digit, by)| u32::from(digit - b'0') * by);
-    is_match!(&digits, ISSUED) && weighted.map(|n: u32| n / 10 + n % 10).sum::<u32>().is_multiple_of(10)
+    let weighted =
+        digits.bytes().rev().zip([1, 2].into_iter().cycle()).map(|(digit, weight)| u32::from(digit - b'0') * weight);
+    is_match!(&digits, ISSUER_PATTERN) && weighted.map(|n: u32| n / 10 + n % 10).sum::<u32>().is_multiple_of(10)
 }
 
 #[cfg(test)]
@@ -229,7 +231,7 @@ mod tests {
             ("uuid4", "025b0d74-00a2-4048-bf57-227c5111bb34", "025b0d74-00a2-4048-0f57-227c5111bb34"),
             ("uuid5", "886313e1-3b8a-5372-9b90-0c9aee199e5d", "not-a-uuid"),
         ] {
-            assert_eq!((fits(format, good), fits(format, bad)), (true, false), "{format}");
+            assert_eq!((is_valid(format, good), is_valid(format, bad)), (true, false), "{format}");
         }
     }
 }

@@ -5,13 +5,13 @@
 //! [`formats`] and [`pattern`]s. [`status`] computes a definition's status.
 
 mod approval;
+mod bounded_errors;
 mod ca_bundle;
 mod cel;
 mod custom_resource_definition;
 mod default_values;
 mod defaults;
 pub(crate) mod embedded;
-mod findings;
 mod formats;
 mod pattern;
 mod props;
@@ -27,7 +27,7 @@ pub(crate) use cel::Rules;
 pub use custom_resource_definition::CLEANUP;
 pub(crate) use defaults::DEFAULTS;
 pub(crate) use props::{Additional, Child, Props, Rule};
-pub use status::settle;
+pub use status::compute_status;
 pub use validate::is_established;
 
 use crate::definition::Definition;
@@ -36,3 +36,8 @@ use crate::definition::Definition;
 pub(crate) fn definitions() -> Vec<Definition> {
     vec![custom_resource_definition::definition()]
 }
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use status::settle;

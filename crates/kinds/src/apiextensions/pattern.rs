@@ -33,9 +33,9 @@ mod tests {
         assert!(matches("", "anything"));
         assert!(matches(r"^\d+$", "12"));
         assert!(!matches(r"^\d+$", "a"));
-        assert!(!matches(r"^\d+$", "१२"), "only ASCII has digits there");
-        let wrong = Pattern("(".to_owned());
-        assert!(wrong.error().is_some_and(|why| why.starts_with("error parsing regexp: ")));
-        assert!(wrong.matches("anything"));
+        assert!(!matches(r"^\d+$", "१२"), "only ASCII digits match in Go");
+        let invalid = Pattern("(".to_owned());
+        assert!(invalid.error().is_some_and(|error| error.starts_with("error parsing regexp: ")));
+        assert!(invalid.matches("anything"));
     }
 }

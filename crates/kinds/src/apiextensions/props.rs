@@ -80,7 +80,7 @@ pub(crate) enum Additional {
     /// Whether such keys are allowed.
     Allowed(bool),
     /// The schema of their values.
-    Of(Box<Props>),
+    Schema(Box<Props>),
 }
 
 /// The schema of a list's items.
@@ -88,9 +88,9 @@ pub(crate) enum Additional {
 #[serde(untagged)]
 pub(crate) enum Items {
     /// One schema for all items.
-    Each(Box<Props>),
+    Single(Box<Props>),
     /// One schema per position, which definitions may not use.
-    InTurn(Vec<Props>),
+    Tuple(Vec<Props>),
 }
 
 /// A CEL rule, with the message for a violation.
@@ -109,7 +109,7 @@ pub(crate) struct Rule {
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Child<'a> {
     /// The schema of its value.
-    Known(&'a Props),
+    Schema(&'a Props),
     /// The key is allowed, without a schema.
     Allowed,
 }
@@ -119,7 +119,7 @@ pub(crate) enum Child<'a> {
 impl<'a> Child<'a> {
     pub(crate) fn props(self) -> Option<&'a Props> {
         match self {
-            Self::Known(props) => Some(props),
+            Self::Schema(props) => Some(props),
             Self::Allowed => None,
         }
     }
@@ -131,10 +131,10 @@ impl Props {
     /// How the schema describes a key; `None` if the key is unknown.
     pub(crate) fn child(&self, key: &str) -> Option<Child<'_>> {
         if let Some(property) = self.properties.get(key) {
-            return Some(Child::Known(property));
+            return Some(Child::Schema(property));
         }
         match self.additional_properties.as_ref()? {
-            Additional::Of(props) => Some(Child::Known(props)),
+            Additional::Schema(props) => Some(Child::Schema(props)),
             Additional::Allowed(_) => Some(Child::Allowed),
         }
     }
@@ -142,26 +142,26 @@ impl Props {
     /// The schema of each item.
     pub(crate) fn item(&self) -> Option<&Props> {
         match self.items.as_ref()? {
-            Items::Each(props) => Some(props),
-            Items::InTurn(_) => None,
+            Items::Single(props) => Some(props),
+            Items::Tuple(_) => None,
         }
     }
 
     /// The schema of additional properties.
     pub(crate) fn additional(&self) -> Option<&Props> {
         match self.additional_properties.as_ref()? {
-            Additional::Of(props) => Some(props),
+            Additional::Schema(props) => Some(props),
             Additional::Allowed(_) => None,
         }
     }
 
     /// Whether unknown fields are preserved.
-    pub(crate) fn preserves(&self) -> bool {
+    pub(crate) fn preserves_unknown_fields(&self) -> bool {
         self.preserves == Some(true)
     }
 
     /// This schema and all its descendants.
-    pub(crate) fn all(&self) -> Vec<&Props> {
+    pub(crate) fn subschemas(&self) -> Vec<&Props> {
         let mut found = vec![self];
         let mut next = 0;
         while let Some(props) = found.get(next).copied() {
@@ -173,38 +173,44 @@ impl Props {
         found
     }
 
-    /// The subschema at a path such as `.spec.replicas`, and the path as shown in errors. `keys`: a step may also be
-    /// written as `['a.b']`.
-    pub(crate) fn find<'a>(&'a self, path: &'a str, keys: bool) -> Result<(&'a Props, Path), String> {
+    /// The subschema at a path such as `.spec.replicas`, and the path as shown in errors. With `allow_brackets`, a
+    /// segment may also be written as `['a.b']`.
+    pub(crate) fn find<'a>(&'a self, path: &'a str, allow_brackets: bool) -> Result<(&'a Props, Path), String> {
         let missing = || "does not refer to a valid field".to_owned();
-        let (mut at, mut place) = (self, Path::nil());
+        let (mut current, mut field_path) = (self, Path::nil());
         let mut rest = path;
         while !rest.is_empty() {
-            let step;
+            let segment;
             if let Some(quoted) = rest.strip_prefix('[') {
-                if !keys {
+                if !allow_brackets {
                     return Err("array notation is not allowed".to_owned());
                 }
                 let quoted = quoted.strip_prefix('\'').ok_or_else(|| {
                     let token = quoted.split([']', '.', '[']).next().unwrap_or_default();
                     format!("expected single quoted string but got {token}")
                 })?;
-                let (name, behind) = quoted.split_once("']").ok_or("unexpected end of JSON path")?;
-                (step, rest) = (name, behind);
-            } else if let Some(named) = rest.strip_prefix('.') {
-                let end = named.find(['.', '[', ']']).unwrap_or(named.len());
+                let (name, remainder) = quoted.split_once("']").ok_or("unexpected end of JSON path")?;
+                (segment, rest) = (name, remainder);
+            } else if let Some(after_dot) = rest.strip_prefix('.') {
+                let end = after_dot.find(['.', '[', ']']).unwrap_or(after_dot.len());
                 if end == 0 {
-                    return Err(if named.is_empty() { "unexpected end of JSON path".to_owned() } else { missing() });
+                    return Err(if after_dot.is_empty() {
+                        "unexpected end of JSON path".to_owned()
+                    } else {
+                        missing()
+                    });
                 }
-                (step, rest) = named.split_at(end);
+                (segment, rest) = after_dot.split_at(end);
             } else {
                 let token = rest.split(['.', '[', ']']).next().unwrap_or_default();
                 return Err(format!("expected [ or . but got: {token}"));
             }
-            place = if at.properties.is_empty() { place.key(step) } else { place.child(step) };
-            at =
-                if at.properties.is_empty() { at.additional() } else { at.properties.get(step) }.ok_or_else(missing)?;
+            field_path =
+                if current.properties.is_empty() { field_path.key(segment) } else { field_path.child(segment) };
+            current =
+                if current.properties.is_empty() { current.additional() } else { current.properties.get(segment) }
+                    .ok_or_else(missing)?;
         }
-        Ok((at, place))
+        Ok((current, field_path))
     }
 }

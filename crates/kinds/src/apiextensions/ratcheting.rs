@@ -18,10 +18,10 @@ pub(super) fn correlate<'a>(
     old: Option<&'a Value>,
 ) -> impl Iterator<Item = (&'a Value, Option<&'a Value>)> {
     let keys = &props.list_map_keys;
-    let identity = move |item: &'a Value| keys.iter().map(|key| item.get(key)).collect::<Vec<_>>();
+    let key_of = move |item: &'a Value| keys.iter().map(|key| item.get(key)).collect::<Vec<_>>();
     let old = old.and_then(Value::as_array).filter(|_| !keys.is_empty());
-    let known: HashMap<_, _> = old.into_iter().flatten().rev().map(|item| (identity(item), item)).collect();
-    items.iter().map(move |item| (item, known.get(&identity(item)).copied()))
+    let old_by_key: HashMap<_, _> = old.into_iter().flatten().rev().map(|item| (key_of(item), item)).collect();
+    items.iter().map(move |item| (item, old_by_key.get(&key_of(item)).copied()))
 }
 
 /// Whether a value is unchanged. The order of a map list is ignored, and a field without a schema counts as changed.

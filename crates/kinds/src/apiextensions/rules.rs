@@ -6,28 +6,31 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::path::Path;
 
-use super::cel::{Compiled, Declared};
+use super::cel::{CompiledRule, DeclType};
 use super::props::{Props, Rule};
-use crate::check::in_order;
+use crate::check::go_json_object;
 
 /// The cost limit for one expression over all the values that it applies to, and the limit for all expressions.
-const MAX_RULE: u64 = 10_000_000;
-const MAX_TOTAL: u64 = 100_000_000;
+const MAX_RULE_COST: u64 = 10_000_000;
+const MAX_TOTAL_COST: u64 = 100_000_000;
 
 /// Validates the rules of a structural schema. Rules are skipped for subschemas that already have entries in `errors`.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
-    if props.all().iter().all(|props| props.rules.is_empty()) {
+    if props.subschemas().iter().all(|props| props.rules.is_empty()) {
         return;
     }
-    let mut rules = Rules { wrong: errors.iter().map(|error| error.field.clone()).collect(), ..Rules::default() };
-    let declared = Declared::new(props, true, "selfType");
-    rules.node(props, declared.as_ref(), at, &Inherited { times: Some(1), unmatched: None });
-    errors.extend(rules.errors);
-    if rules.total > MAX_TOTAL {
-        let why = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
-        errors.extend(rules.most_expensive.iter().map(|(at, _)| field::forbidden(at, why)));
-        let what = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
-        errors.push(field::forbidden(at, too_dear(what, rules.total, MAX_TOTAL)));
+    let mut validator = RuleValidator {
+        invalid_fields: errors.iter().map(|error| error.field.clone()).collect(),
+        ..RuleValidator::default()
+    };
+    let decl = DeclType::new(props, true, "selfType");
+    validator.validate_node(props, decl.as_ref(), at, &Inherited { cardinality: Some(1), uncorrelatable: None });
+    errors.extend(validator.errors);
+    if validator.total > MAX_TOTAL_COST {
+        let detail = "contributed to estimated rule cost total exceeding cost limit for entire OpenAPIv3 schema";
+        errors.extend(validator.most_expensive.iter().map(|(at, _)| field::forbidden(at, detail)));
+        let subject = "x-kubernetes-validations estimated rule cost total for entire OpenAPIv3 schema";
+        errors.push(field::forbidden(at, over_budget_message(subject, validator.total, MAX_TOTAL_COST)));
     }
 }
 
@@ -35,97 +38,105 @@ pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
 #[derive(Debug, Clone)]
 struct Inherited {
     /// How many such values an object can hold, if the enclosing maps and lists are bounded.
-    times: Option<u64>,
+    cardinality: Option<u64>,
     /// The first ancestor whose old and new values cannot be correlated.
-    unmatched: Option<Path>,
+    uncorrelatable: Option<Path>,
 }
 
 #[derive(Default)]
-struct Rules {
+struct RuleValidator {
     errors: ErrorList,
     /// The fields that have other errors.
-    wrong: Vec<String>,
+    invalid_fields: Vec<String>,
     total: u64,
     /// The most expensive rules, in descending order of cost.
     most_expensive: Vec<(Path, u64)>,
 }
 
-impl Rules {
+impl RuleValidator {
     /// Rules of children are checked before those of their parent.
-    fn node(&mut self, props: &Props, declared: Option<&Declared>, at: &Path, around: &Inherited) {
-        let times = |each: Option<i64>| around.times.zip(each).map(|(times, each)| times.saturating_mul(bounded(each)));
+    fn validate_node(&mut self, props: &Props, decl: Option<&DeclType>, at: &Path, inherited: &Inherited) {
+        let cardinality = |max: Option<i64>| {
+            inherited.cardinality.zip(max).map(|(cardinality, max)| cardinality.saturating_mul(non_negative(max)))
+        };
         if let Some(values) = props.additional() {
-            let around = Inherited { times: times(props.max_properties), ..around.clone() };
-            self.node(values, declared.and_then(Declared::each), &at.child("additionalProperties"), &around);
+            let inherited = Inherited { cardinality: cardinality(props.max_properties), ..inherited.clone() };
+            self.validate_node(values, decl.and_then(DeclType::element), &at.child("additionalProperties"), &inherited);
         }
         for (name, property) in &props.properties {
             let at = at.child("properties").key(name);
-            match declared.and_then(|declared| declared.field(name)) {
-                Some(declared) => self.node(property, Some(declared), &at, around),
+            match decl.and_then(|decl| decl.field(name)) {
+                Some(decl) => self.validate_node(property, Some(decl), &at, inherited),
                 // Expressions cannot name this field, but it may still have its own rules.
-                None => {
-                    self.node(property, Declared::new(property, property.embedded, "selfType").as_ref(), &at, around)
-                }
+                None => self.validate_node(
+                    property,
+                    DeclType::new(property, property.embedded, "selfType").as_ref(),
+                    &at,
+                    inherited,
+                ),
             }
         }
         if let Some(item) = props.item() {
             let is_map = props.list_type.as_deref() == Some("map");
-            let unmatched = around.unmatched.clone().or_else(|| (!is_map).then(|| at.clone()));
-            let around = Inherited { times: times(props.max_items), unmatched };
-            self.node(item, declared.and_then(Declared::each), &at.child("items"), &around);
+            let uncorrelatable = inherited.uncorrelatable.clone().or_else(|| (!is_map).then(|| at.clone()));
+            let inherited = Inherited { cardinality: cardinality(props.max_items), uncorrelatable };
+            self.validate_node(item, decl.and_then(DeclType::element), &at.child("items"), &inherited);
         }
-        let inside = at.to_string();
-        let is_wrong = |field: &String| {
-            field.strip_prefix(&inside).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
+        let prefix = at.to_string();
+        let is_descendant = |field: &String| {
+            field.strip_prefix(&prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
         };
-        if props.rules.is_empty() || self.wrong.iter().any(is_wrong) {
+        if props.rules.is_empty() || self.invalid_fields.iter().any(is_descendant) {
             return;
         }
         let at = at.child("x-kubernetes-validations");
-        let Some(declared) = declared else {
-            let why = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to \
+        let Some(decl) = decl else {
+            let detail = "internal error: failed to construct type information for x-kubernetes-validations rules: unable to \
                        convert structural schema to CEL declarations";
-            return self.errors.push(field::internal(&at, why));
+            return self.errors.push(field::internal(&at, detail));
         };
         for (index, rule) in props.rules.iter().enumerate() {
-            self.rule(rule, declared, &at.index(index), around);
+            self.rule(rule, decl, &at.index(index), inherited);
         }
     }
 
-    fn rule(&mut self, rule: &Rule, declared: &Declared, at: &Path, around: &Inherited) {
-        let Some(compiled) = Compiled::new(declared, rule) else { return };
-        let invalid = |key: &str, why: &String| field::invalid(&at.child(key), "", why).showing(shown(rule));
+    fn rule(&mut self, rule: &Rule, decl: &DeclType, at: &Path, inherited: &Inherited) {
+        let Some(compiled) = CompiledRule::new(decl, rule) else { return };
+        let invalid = |key: &str, detail: &String| {
+            field::invalid(&at.child(key), "", detail).with_formatted_value(go_format(rule))
+        };
         match &compiled.rule {
             Ok(expression) => {
-                let times = around.times.unwrap_or_else(|| declared.most_often());
-                self.cost("rule", expression.cost(declared), times, at);
+                let cardinality = inherited.cardinality.unwrap_or_else(|| decl.max_cardinality());
+                self.cost("rule", expression.cost(decl), cardinality, at);
             }
-            Err(why) => self.errors.push(invalid("rule", why)),
+            Err(detail) => self.errors.push(invalid("rule", detail)),
         }
         match &compiled.message {
-            Some(Ok(expression)) => self.cost("messageExpression", expression.cost(declared), 1, at),
-            Some(Err(why)) => self.errors.push(invalid("messageExpression", why)),
+            Some(Ok(expression)) => self.cost("messageExpression", expression.cost(decl), 1, at),
+            Some(Err(detail)) => self.errors.push(invalid("messageExpression", detail)),
             None => {}
         }
-        if let Some(unmatched) = around.unmatched.as_ref().filter(|_| compiled.uses_old()) {
-            let why = format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {unmatched}");
-            self.errors.push(field::invalid(&at.child("rule"), &rule.rule, why));
+        if let Some(uncorrelatable) = inherited.uncorrelatable.as_ref().filter(|_| compiled.uses_old_self()) {
+            let detail =
+                format!("oldSelf cannot be used on the uncorrelatable portion of the schema within {uncorrelatable}");
+            self.errors.push(field::invalid(&at.child("rule"), &rule.rule, detail));
         }
-        if let Some(optional) = rule.optional_old_self.filter(|_| !compiled.uses_old()) {
-            let why = "may not be set if oldSelf is not used in rule";
-            self.errors.push(field::invalid(&at.child("optionalOldSelf"), &optional, why));
+        if let Some(optional) = rule.optional_old_self.filter(|_| !compiled.uses_old_self()) {
+            let detail = "may not be set if oldSelf is not used in rule";
+            self.errors.push(field::invalid(&at.child("optionalOldSelf"), &optional, detail));
         }
     }
 
     /// Adds an expression's estimated cost.
-    fn cost(&mut self, key: &str, cost: Range, times: u64, at: &Path) {
-        let (cost, at) = (cost.max.saturating_mul(times), at.child(key));
-        if cost > MAX_RULE {
-            let what = format!("estimated {key} cost");
-            self.errors.push(field::forbidden(&at, too_dear(&what, cost, MAX_RULE)));
+    fn cost(&mut self, key: &str, cost: Range, cardinality: u64, at: &Path) {
+        let (cost, at) = (cost.max.saturating_mul(cardinality), at.child(key));
+        if cost > MAX_RULE_COST {
+            let subject = format!("estimated {key} cost");
+            self.errors.push(field::forbidden(&at, over_budget_message(&subject, cost, MAX_RULE_COST)));
         }
         self.total = self.total.saturating_add(cost);
-        if cost >= MAX_TOTAL / 100 {
+        if cost >= MAX_TOTAL_COST / 100 {
             self.most_expensive.push((at, cost));
             self.most_expensive.sort_by_key(|(_, cost)| std::cmp::Reverse(*cost));
             self.most_expensive.truncate(4);
@@ -133,12 +144,12 @@ impl Rules {
     }
 }
 
-fn bounded(value: i64) -> u64 {
+fn non_negative(value: i64) -> u64 {
     u64::try_from(value).unwrap_or(0)
 }
 
-fn too_dear(what: &str, cost: u64, limit: u64) -> String {
-    #[allow(clippy::cast_precision_loss, reason = "a factor that people read, rounded")]
+fn over_budget_message(subject: &str, cost: u64, limit: u64) -> String {
+    #[allow(clippy::cast_precision_loss, reason = "the factor is rounded for display")]
     let factor = cost as f64 / limit as f64;
     let factor = match factor {
         factor if factor > 100.0 => "more than 100x".to_owned(),
@@ -146,15 +157,15 @@ fn too_dear(what: &str, cost: u64, limit: u64) -> String {
         factor => format!("{factor:.1}x"),
     };
     format!(
-        "{what} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and maxLength \
+        "{subject} exceeds budget by factor of {factor} (try simplifying the rule, or adding maxItems, maxProperties, and maxLength \
          where arrays, maps, and strings are declared)"
     )
 }
 
 /// A rule as Go prints it.
-fn shown(rule: &Rule) -> String {
+fn go_format(rule: &Rule) -> String {
     let json = |value: Value| go::json(&value);
-    in_order([
+    go_json_object([
         ("Rule", json(rule.rule.as_str().into())),
         ("Message", json(rule.message.as_str().into())),
         ("MessageExpression", json(rule.message_expression.as_str().into())),
@@ -173,13 +184,13 @@ mod tests {
     /// `TestCostEstimation` of `k8s.io/apiextensions-apiserver/pkg/apiserver/schema/cel`: each schema without and with
     /// a bound.
     #[test]
-    fn what_rules_are_estimated_to_cost() {
+    fn cost_estimates_match_upstream() {
         let list = |item: Value| json!({"type": "array", "items": item});
-        let map = |of: Value| json!({"type": "object", "additionalProperties": of});
+        let map = |value: Value| json!({"type": "object", "additionalProperties": value});
         let (number, text) = (json!({"type": "number"}), json!({"type": "string"}));
         let formatted = |format: &str| json!({"type": "string", "format": format});
         let any = json!({"x-kubernetes-int-or-string": true});
-        for (schema, rule, free, max, bounded) in [
+        for (schema, rule, unbounded_cost, max, bounded_cost) in [
             (list(number.clone()), "self.all(x, true)", 4_718_591, 10, 32),
             (list(text.clone()), "self.all(x, true)", 3_145_727, 20, 62),
             (list(json!({"type": "boolean"})), "self.all(x, true)", 1_887_437, 5, 17),
@@ -204,15 +215,15 @@ mod tests {
         ] {
             let cost = |schema: Value| {
                 let props: Props = serde_json::from_value(schema).unwrap();
-                let declared = Declared::new(&props, false, "selfType").unwrap();
-                let compiled = Compiled::new(&declared, &Rule { rule: rule.to_owned(), ..Rule::default() }).unwrap();
-                compiled.rule.unwrap().cost(&declared).max
+                let decl = DeclType::new(&props, false, "selfType").unwrap();
+                let compiled = CompiledRule::new(&decl, &Rule { rule: rule.to_owned(), ..Rule::default() }).unwrap();
+                compiled.rule.unwrap().cost(&decl).max
             };
             let mut with_max = schema.clone();
             for key in ["maxItems", "maxProperties", "maxLength"] {
                 with_max[key] = max.into();
             }
-            assert_eq!((cost(schema.clone()), cost(with_max)), (free, bounded), "{rule} of {schema}");
+            assert_eq!((cost(schema.clone()), cost(with_max)), (unbounded_cost, bounded_cost), "{rule} of {schema}");
         }
     }
 
@@ -225,7 +236,7 @@ mod tests {
             errors.iter().map(ToString::to_string).collect::<Vec<_>>()
         };
         let rule = |rule: &str| json!([{"rule": rule}]);
-        let object = |of: Value| json!({"type": "object", "properties": {"a": of}});
+        let object = |schema: Value| json!({"type": "object", "properties": {"a": schema}});
         let squared = rule("self.all(x, self.all(y, true))");
         assert_eq!(
             errors_of(object(
@@ -252,18 +263,18 @@ mod tests {
                 ),
             ]
         );
-        let wrong = errors_of(object(
+        let errors = errors_of(object(
             json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": rule("self.size()")}),
         ));
         assert!(
-            wrong[0].starts_with(&format!("{at}: Invalid value: {{\"Rule\":\"self.size()\",\"Message\":\"\",")),
-            "{wrong:?}"
+            errors[0].starts_with(&format!("{at}: Invalid value: {{\"Rule\":\"self.size()\",\"Message\":\"\",")),
+            "{errors:?}"
         );
-        assert!(wrong[0].ends_with("}: cel expression must evaluate to a bool"), "{wrong:?}");
-        let unreadable = rule("self.find(')') == ''");
-        let wrong =
-            errors_of(object(json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": unreadable})));
-        assert!(wrong[0].contains("}: program instantiation failed: error parsing regexp: "), "{wrong:?}");
+        assert!(errors[0].ends_with("}: cel expression must evaluate to a bool"), "{errors:?}");
+        let bad_regex = rule("self.find(')') == ''");
+        let errors =
+            errors_of(object(json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": bad_regex})));
+        assert!(errors[0].contains("}: program instantiation failed: error parsing regexp: "), "{errors:?}");
         let item = json!({"type": "string", "maxLength": 9, "x-kubernetes-validations": rule("self == oldSelf")});
         assert_eq!(
             errors_of(object(json!({"type": "array", "maxItems": 9, "items": item}))),

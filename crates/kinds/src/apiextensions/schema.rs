@@ -20,51 +20,51 @@ struct Inherited {
 
 /// Validates a schema.
 pub(super) fn validate(props: &Props, at: &Path, errors: &mut ErrorList) {
-    node(props, at, true, &Inherited::default(), errors);
+    validate_node(props, at, true, &Inherited::default(), errors);
 }
 
-fn node(props: &Props, at: &Path, is_root: bool, around: &Inherited, errors: &mut ErrorList) {
-    openapi(props, at, around, errors);
+fn validate_node(props: &Props, at: &Path, is_root: bool, inherited: &Inherited, errors: &mut ErrorList) {
+    validate_openapi_subset(props, at, inherited, errors);
     if props.unique_items {
-        let why = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
-        errors.push(field::forbidden(&at.child("uniqueItems"), why));
+        let detail = "uniqueItems cannot be set to true since the runtime complexity becomes quadratic";
+        errors.push(field::forbidden(&at.child("uniqueItems"), detail));
     }
     if let Some(additional) = &props.additional_properties {
         let at = at.child("additionalProperties");
         if !props.properties.is_empty() && *additional != Additional::Allowed(true) {
             errors.push(field::forbidden(&at, "additionalProperties and properties are mutual exclusive"));
         }
-        let mut around = around.clone();
-        if around.in_metadata {
-            around.no_defaults = Some("inside additionalProperties applying to object metadata".to_owned());
+        let mut inherited = inherited.clone();
+        if inherited.in_metadata {
+            inherited.no_defaults = Some("inside additionalProperties applying to object metadata".to_owned());
         }
-        if let Additional::Of(additional) = additional {
-            node(additional, &at, false, &around, errors);
+        if let Additional::Schema(additional) = additional {
+            validate_node(additional, &at, false, &inherited, errors);
         }
     }
     for (name, property) in &props.properties {
-        let mut around = around.clone();
+        let mut inherited = inherited.clone();
         if (is_root || props.embedded) && matches!(name.as_str(), "metadata" | "kind" | "apiVersion") {
-            around.in_metadata = true;
+            inherited.in_metadata = true;
             if is_root {
-                around.no_defaults = Some(format!("in top-level {name}"));
+                inherited.no_defaults = Some(format!("in top-level {name}"));
             }
         }
-        node(property, &at.child("properties").key(name), false, &around, errors);
+        validate_node(property, &at.child("properties").key(name), false, &inherited, errors);
     }
     if let Some(not) = &props.not {
-        node(not, &at.child("not"), false, around, errors);
+        validate_node(not, &at.child("not"), false, inherited, errors);
     }
     for (name, list) in [("allOf", &props.all_of), ("oneOf", &props.one_of), ("anyOf", &props.any_of)] {
         for (index, props) in list.iter().enumerate() {
-            node(props, &at.child(name).index(index), false, around, errors);
+            validate_node(props, &at.child(name).index(index), false, inherited, errors);
         }
     }
     match &props.items {
-        Some(Items::Each(item)) => node(item, &at.child("items"), false, around, errors),
-        Some(Items::InTurn(items)) => {
+        Some(Items::Single(item)) => validate_node(item, &at.child("items"), false, inherited, errors),
+        Some(Items::Tuple(items)) => {
             for (index, item) in items.iter().enumerate() {
-                node(item, &at.child("items").index(index), false, around, errors);
+                validate_node(item, &at.child("items").index(index), false, inherited, errors);
             }
         }
         None => {}
@@ -73,23 +73,23 @@ fn node(props: &Props, at: &Path, is_root: bool, around: &Inherited, errors: &mu
         let at = at.child("x-kubernetes-preserve-unknown-fields");
         errors.push(field::invalid(&at, &false, "must be true or undefined"));
     }
-    maps(props, at, errors);
-    lists(props, at, errors);
+    validate_map_type(props, at, errors);
+    validate_list_type(props, at, errors);
     for (index, rule) in props.rules.iter().enumerate() {
         self::rule(props, rule, &at.child("x-kubernetes-validations").index(index), errors);
     }
 }
 
 /// Definitions support only a subset of OpenAPI.
-fn openapi(props: &Props, at: &Path, around: &Inherited, errors: &mut ErrorList) {
+fn validate_openapi_subset(props: &Props, at: &Path, inherited: &Inherited, errors: &mut ErrorList) {
     if !props.ty.is_empty() && !TYPES.contains(&props.ty.as_str()) {
         errors.push(field::not_supported(&at.child("type"), &props.ty, TYPES));
     }
-    if let Some(why) = around.no_defaults.as_ref().filter(|_| props.default.is_some()) {
-        errors.push(field::forbidden(&at.child("default"), format!("must not be set {why}")));
+    if let Some(location) = inherited.no_defaults.as_ref().filter(|_| props.default.is_some()) {
+        errors.push(field::forbidden(&at.child("default"), format!("must not be set {location}")));
     }
-    let listed = matches!(&props.items, Some(Items::InTurn(list)) if !list.is_empty());
-    for (key, used, why) in [
+    let has_tuple_items = matches!(&props.items, Some(Items::Tuple(list)) if !list.is_empty());
+    for (key, used, detail) in [
         ("id", !props.id.is_empty(), "id is not supported"),
         ("additionalItems", props.additional_items.is_some(), "additionalItems is not supported"),
         ("patternProperties", !props.pattern_properties.is_empty(), "patternProperties is not supported"),
@@ -97,50 +97,52 @@ fn openapi(props: &Props, at: &Path, around: &Inherited, errors: &mut ErrorList)
         ("dependencies", !props.dependencies.is_empty(), "dependencies is not supported"),
         ("$ref", props.reference.is_some(), "$ref is not supported"),
         ("type", props.ty == "null", "type cannot be set to null, use nullable as an alternative"),
-        ("items", listed, "items must be a schema object and not an array"),
+        ("items", has_tuple_items, "items must be a schema object and not an array"),
         (
             "x-kubernetes-embedded-resource",
-            around.in_metadata && props.embedded,
+            inherited.in_metadata && props.embedded,
             "must not be used inside of resource meta",
         ),
     ] {
         if used {
-            errors.push(field::forbidden(&at.child(key), why));
+            errors.push(field::forbidden(&at.child(key), detail));
         }
     }
 }
 
-fn of_type(props: &Props, ty: &str, why: &str, at: &Path, errors: &mut ErrorList) {
+fn require_type(props: &Props, ty: &str, condition: &str, at: &Path, errors: &mut ErrorList) {
     let at = at.child("type");
     if props.ty.is_empty() {
-        errors.push(field::required(&at, format!("must be {ty} if {why}")));
+        errors.push(field::required(&at, format!("must be {ty} if {condition}")));
     } else if props.ty != ty {
-        errors.push(field::invalid(&at, &props.ty, format!("must be {ty} if {why}")));
+        errors.push(field::invalid(&at, &props.ty, format!("must be {ty} if {condition}")));
     }
 }
 
-fn maps(props: &Props, at: &Path, errors: &mut ErrorList) {
+fn validate_map_type(props: &Props, at: &Path, errors: &mut ErrorList) {
     let Some(kind) = &props.map_type else { return };
-    of_type(props, "object", "x-kubernetes-map-type is specified", at, errors);
+    require_type(props, "object", "x-kubernetes-map-type is specified", at, errors);
     if !matches!(kind.as_str(), "atomic" | "granular") {
         errors.push(field::not_supported(&at.child("x-kubernetes-map-type"), kind, ["atomic", "granular"]));
     }
 }
 
-fn lists(props: &Props, at: &Path, errors: &mut ErrorList) {
+fn validate_list_type(props: &Props, at: &Path, errors: &mut ErrorList) {
     let (kind, keys) = (props.list_type.as_deref(), &props.list_map_keys);
-    let (kind_at, keys_at) = (at.child("x-kubernetes-list-type"), at.child("x-kubernetes-list-map-keys"));
+    let (kind_path, keys_path) = (at.child("x-kubernetes-list-type"), at.child("x-kubernetes-list-map-keys"));
     if kind.is_some() {
-        of_type(props, "array", "x-kubernetes-list-type is specified", at, errors);
+        require_type(props, "array", "x-kubernetes-list-type is specified", at, errors);
     }
     if let Some(kind) = kind.filter(|kind| !matches!(*kind, "atomic" | "set" | "map")) {
-        errors.push(field::not_supported(&kind_at, kind, ["atomic", "set", "map"]));
+        errors.push(field::not_supported(&kind_path, kind, ["atomic", "set", "map"]));
     }
     if !keys.is_empty() && kind != Some("map") {
-        let why = "must be map if x-kubernetes-list-map-keys is non-empty";
-        errors.push(kind.map_or_else(|| field::required(&kind_at, why), |kind| field::invalid(&kind_at, kind, why)));
+        let detail = "must be map if x-kubernetes-list-map-keys is non-empty";
+        errors.push(
+            kind.map_or_else(|| field::required(&kind_path, detail), |kind| field::invalid(&kind_path, kind, detail)),
+        );
     }
-    let items_at = at.child("items");
+    let items_path = at.child("items");
     match (kind, props.item()) {
         (Some("set"), Some(item)) if props.ty == "array" => {
             let (key, is_atomic) = match item.ty.as_str() {
@@ -149,22 +151,22 @@ fn lists(props: &Props, at: &Path, errors: &mut ErrorList) {
                 _ => ("", true),
             };
             if !is_atomic {
-                let why = "must be atomic as item of a list with x-kubernetes-list-type=set";
-                errors.push(field::invalid(&items_at.child(key), &item.list_type, why));
+                let detail = "must be atomic as item of a list with x-kubernetes-list-type=set";
+                errors.push(field::invalid(&items_path.child(key), &item.list_type, detail));
             }
         }
         (Some("map"), item) => {
             if keys.is_empty() {
-                errors.push(field::required(&keys_at, "must not be empty if x-kubernetes-list-type is map"));
+                errors.push(field::required(&keys_path, "must not be empty if x-kubernetes-list-type is map"));
             }
             match item {
-                Some(item) if item.ty == "object" => map_keys(keys, item, &items_at, &keys_at, errors),
+                Some(item) if item.ty == "object" => validate_map_keys(keys, item, &items_path, &keys_path, errors),
                 Some(item) => {
-                    let why = "must be object if parent array's x-kubernetes-list-type is map";
-                    errors.push(field::invalid(&items_at.child("type"), &item.ty, why));
+                    let detail = "must be object if parent array's x-kubernetes-list-type is map";
+                    errors.push(field::invalid(&items_path.child("type"), &item.ty, detail));
                 }
                 None if props.items.is_none() => {
-                    errors.push(field::required(&items_at, "must have a schema if x-kubernetes-list-type is map"));
+                    errors.push(field::required(&items_path, "must have a schema if x-kubernetes-list-type is map"));
                 }
                 None => {}
             }
@@ -174,55 +176,55 @@ fn lists(props: &Props, at: &Path, errors: &mut ErrorList) {
     if let (Some(kind @ ("set" | "map")), Some(item)) = (kind, props.item())
         && item.nullable
     {
-        let why = format!("cannot be nullable when x-kubernetes-list-type is {kind}");
-        errors.push(field::forbidden(&items_at.child("nullable"), why));
+        let detail = format!("cannot be nullable when x-kubernetes-list-type is {kind}");
+        errors.push(field::forbidden(&items_path.child("nullable"), detail));
     }
 }
 
 /// Validates the keys of a map list.
-fn map_keys(keys: &[String], item: &Props, items_at: &Path, keys_at: &Path, errors: &mut ErrorList) {
+fn validate_map_keys(keys: &[String], item: &Props, items_path: &Path, keys_path: &Path, errors: &mut ErrorList) {
     for (index, key) in keys.iter().enumerate() {
-        let at = items_at.child("properties").key(key);
+        let at = items_path.child("properties").key(key);
         match item.properties.get(key) {
-            None => errors.push(field::invalid(keys_at, keys, "entries must all be names of item properties")),
+            None => errors.push(field::invalid(keys_path, keys, "entries must all be names of item properties")),
             Some(property) => {
                 if matches!(property.ty.as_str(), "array" | "object") {
-                    let why = "must be a scalar type if parent array's x-kubernetes-list-type is map";
-                    errors.push(field::invalid(&at.child("type"), &item.ty, why));
+                    let detail = "must be a scalar type if parent array's x-kubernetes-list-type is map";
+                    errors.push(field::invalid(&at.child("type"), &item.ty, detail));
                 }
                 if !item.required.contains(key) && property.default.is_none() {
-                    let why = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required \
+                    let detail = "this property is in x-kubernetes-list-map-keys, so it must have a default or be a required \
                                property";
-                    errors.push(field::required(&at.child("default"), why));
+                    errors.push(field::required(&at.child("default"), detail));
                 }
                 if property.nullable {
-                    let why = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
-                    errors.push(field::forbidden(&at.child("nullable"), why));
+                    let detail = "this property is in x-kubernetes-list-map-keys, so it cannot be nullable";
+                    errors.push(field::forbidden(&at.child("nullable"), detail));
                 }
             }
         }
-        if keys.iter().take(index).any(|known| known == key) {
-            errors.push(field::invalid(keys_at, keys, "must not contain duplicate entries"));
+        if keys.iter().take(index).any(|earlier| earlier == key) {
+            errors.push(field::invalid(keys_path, keys, "must not contain duplicate entries"));
         }
     }
 }
 
 fn rule(props: &Props, rule: &Rule, at: &Path, errors: &mut ErrorList) {
-    let has_lines = |text: &str| text.contains(['\n', '\r']);
+    let has_line_breaks = |text: &str| text.contains(['\n', '\r']);
     let (expression, message) = (rule.rule.trim(), rule.message.trim());
-    let message_at = at.child("message");
+    let message_path = at.child("message");
     if expression.is_empty() {
         errors.push(field::required(&at.child("rule"), "rule is not specified"));
     } else if !rule.message.is_empty() && message.is_empty() {
-        errors.push(field::invalid(&message_at, &rule.message, "must be non-empty if specified"));
-    } else if has_lines(message) {
-        errors.push(field::invalid(&message_at, &rule.message, "must not contain line breaks"));
-    } else if has_lines(expression) && message.is_empty() {
-        errors.push(field::required(&message_at, "message must be specified if rule contains line breaks"));
+        errors.push(field::invalid(&message_path, &rule.message, "must be non-empty if specified"));
+    } else if has_line_breaks(message) {
+        errors.push(field::invalid(&message_path, &rule.message, "must not contain line breaks"));
+    } else if has_line_breaks(expression) && message.is_empty() {
+        errors.push(field::required(&message_path, "message must be specified if rule contains line breaks"));
     }
     if !rule.message_expression.is_empty() && rule.message_expression.trim().is_empty() {
-        let why = "messageExpression must be non-empty if specified";
-        errors.push(field::required(&at.child("messageExpression"), why));
+        let detail = "messageExpression must be non-empty if specified";
+        errors.push(field::required(&at.child("messageExpression"), detail));
     }
     if let Some(reason) = rule.reason.as_ref().filter(|reason| !REASONS.contains(&reason.as_str())) {
         errors.push(field::not_supported(&at.child("reason"), reason, REASONS));
@@ -234,7 +236,7 @@ fn rule(props: &Props, rule: &Rule, at: &Path, errors: &mut ErrorList) {
     if path.trim().is_empty() {
         errors.push(field::invalid(&at, path, "must be non-empty if specified"));
     }
-    if has_lines(path) {
+    if has_line_breaks(path) {
         errors.push(field::invalid(&at, path, "must not contain line breaks"));
     }
     if props.find(path, true).is_err() {

@@ -7,55 +7,55 @@ use trireme_machinery::{conditions, field, meta, tree};
 
 use super::{approval, ca_bundle, is_established};
 
-const OF_RESOURCES: &[&str] = &["plural", "singular", "shortNames"];
-const OF_KINDS: &[&str] = &["kind", "listKind"];
+const RESOURCE_NAME_KEYS: &[&str] = &["plural", "singular", "shortNames"];
+const KIND_NAME_KEYS: &[&str] = &["kind", "listKind"];
 /// Each of a definition's names, the names that it can conflict with, and the reason for a conflict.
 const NAMES: [(&str, &[&str], &str); 5] = [
-    ("plural", OF_RESOURCES, "PluralConflict"),
-    ("singular", OF_RESOURCES, "SingularConflict"),
-    ("shortNames", OF_RESOURCES, "ShortNamesConflict"),
-    ("kind", OF_KINDS, "KindConflict"),
-    ("listKind", OF_KINDS, "ListKindConflict"),
+    ("plural", RESOURCE_NAME_KEYS, "PluralConflict"),
+    ("singular", RESOURCE_NAME_KEYS, "SingularConflict"),
+    ("shortNames", RESOURCE_NAME_KEYS, "ShortNamesConflict"),
+    ("kind", KIND_NAME_KEYS, "KindConflict"),
+    ("listKind", KIND_NAME_KEYS, "ListKindConflict"),
 ];
 
 /// Updates a definition's status, given `all` definitions. An established definition stays established.
-pub fn settle(definition: &mut Value, all: &[Value], now: &str) {
+pub fn compute_status(definition: &mut Value, all: &[Value], now: &str) {
     let conflict = accept_names(definition, all);
     match &conflict {
         Some((reason, message)) => conditions::set(definition, "NamesAccepted", false, reason, message, now),
         None => conditions::set(definition, "NamesAccepted", true, "NoConflicts", "no conflicts found", now),
     }
     if !is_established(definition) {
-        let (holds, reason, message) = if conflict.is_some() {
+        let (established, reason, message) = if conflict.is_some() {
             (false, "NotAccepted", "not all names are accepted")
         } else if ca_bundle::validate(definition).is_some() {
             (false, "InvalidCABundle", "The conversion webhook CABundle is invalid")
         } else {
             (true, "InitialNamesAccepted", "the initial names have been accepted")
         };
-        conditions::set(definition, "Established", holds, reason, message, now);
+        conditions::set(definition, "Established", established, reason, message, now);
     }
     approval::set_condition(definition, now);
 }
 
 /// Accepts each of a definition's names that is free in its group. Returns the reason and message of the last conflict.
 fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, String)> {
-    let is_rival = |other: &&Value| {
+    let is_peer = |other: &&Value| {
         other["spec"]["group"] == definition["spec"]["group"] && meta::name(other) != meta::name(definition)
     };
-    let rivals: Vec<&Value> = all.iter().filter(is_rival).map(|other| &other["status"]["acceptedNames"]).collect();
-    let (wanted, held) = (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
-    let (mut accepted, mut conflict) = (wanted.clone(), None);
+    let peers: Vec<&Value> = all.iter().filter(is_peer).map(|other| &other["status"]["acceptedNames"]).collect();
+    let (requested, current) = (&definition["spec"]["names"], &definition["status"]["acceptedNames"]);
+    let (mut accepted, mut conflict) = (requested.clone(), None);
     for (key, competing, reason) in NAMES {
         let is_taken = |name: &&str| {
-            let has = |names: &Value, key: &str| each(&names[key]).any(|known| known == *name);
-            !has(held, key) && rivals.iter().any(|rival| competing.iter().any(|key| has(rival, key)))
+            let has = |names: &Value, key: &str| name_list(&names[key]).any(|existing| existing == *name);
+            !has(current, key) && peers.iter().any(|peer| competing.iter().any(|key| has(peer, key)))
         };
-        let taken = each(&wanted[key]).filter(is_taken);
+        let taken = name_list(&requested[key]).filter(is_taken);
         let conflicts: Vec<String> = taken.map(|name| format!("{} is already in use", quote(name))).collect();
         if !conflicts.is_empty() {
             conflict = Some((reason, field::aggregate(&conflicts)));
-            match held.get(key) {
+            match current.get(key) {
                 Some(name) => tree::set(&mut accepted, &[key], name.clone()),
                 None => _ = tree::remove(&mut accepted, &[key]),
             }
@@ -66,8 +66,16 @@ fn accept_names(definition: &mut Value, all: &[Value]) -> Option<(&'static str, 
 }
 
 /// A single name, or the names in a list.
-fn each(names: &Value) -> impl Iterator<Item = &str> {
+fn name_list(names: &Value) -> impl Iterator<Item = &str> {
     tree::items(names).chain([names]).filter_map(Value::as_str)
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `compute_status`")]
+pub fn settle(definition: &mut Value, all: &[Value], now: &str) {
+    compute_status(definition, all, now)
 }
 
 #[cfg(test)]
@@ -85,9 +93,9 @@ mod tests {
     }
 
     #[test]
-    fn names_are_accepted_one_by_one() {
+    fn names_are_accepted_individually() {
         let mut all = [definition("first", &json!({"plural": "a", "shortNames": ["b"], "kind": "A"}))];
-        settle(&mut all[0], &[], "t1");
+        compute_status(&mut all[0], &[], "t1");
         for (key, name, reason, message) in [
             ("plural", json!("b"), "PluralConflict", r#""b" is already in use"#),
             ("singular", json!("a"), "SingularConflict", r#""a" is already in use"#),
@@ -103,23 +111,23 @@ mod tests {
             let mut names = json!({"plural": "xs", "singular": "x", "kind": "X", "categories": ["a"]});
             names[key] = name;
             let mut second = definition("second", &names);
-            settle(&mut second, &all, "t2");
+            compute_status(&mut second, &all, "t2");
             assert_eq!(condition_of(&second, "NamesAccepted"), ["False", reason, message]);
             assert_eq!(condition_of(&second, "Established"), ["False", "NotAccepted", "not all names are accepted"]);
             tree::remove(&mut names, &[key]);
             assert_eq!(second["status"]["acceptedNames"], names);
             let before = second.clone();
-            settle(&mut second, &all, "t3");
-            assert_eq!(second, before, "what holds is not said again");
+            compute_status(&mut second, &all, "t3");
+            assert_eq!(second, before, "unchanged conditions must not be rewritten");
         }
     }
 
     #[test]
-    fn a_placeholder_for_certificates_keeps_a_definition_waiting() {
-        let mut waiting = definition("a", &json!({"plural": "a"}));
-        waiting["spec"]["conversion"] = json!({"webhook": {"clientConfig": {"caBundle": "Cg=="}}});
-        settle(&mut waiting, &[], "t1");
-        assert_eq!(condition_of(&waiting, "Established")[..2], ["False", "InvalidCABundle"]);
+    fn invalid_ca_bundle_prevents_establishing() {
+        let mut crd = definition("a", &json!({"plural": "a"}));
+        crd["spec"]["conversion"] = json!({"webhook": {"clientConfig": {"caBundle": "Cg=="}}});
+        compute_status(&mut crd, &[], "t1");
+        assert_eq!(condition_of(&crd, "Established")[..2], ["False", "InvalidCABundle"]);
     }
 
     #[test]
@@ -130,7 +138,7 @@ mod tests {
         ] {
             let metadata = json!({"annotations": {"api-approved.kubernetes.io": text}});
             let mut definition = json!({"metadata": metadata, "spec": {"group": "a.k8s.io", "names": {}}});
-            settle(&mut definition, &[], "t1");
+            compute_status(&mut definition, &[], "t1");
             assert_eq!(condition_of(&definition, "KubernetesAPIApprovalPolicyConformant"), condition);
         }
     }

@@ -15,60 +15,60 @@ use trireme_machinery::names;
 use super::props::Props;
 use super::{approval, ca_bundle, default_values, rules, schema, structural};
 use crate::admissionregistration::validate::{webhook_service, webhook_url};
-use crate::check::{Node, immutable, in_order};
+use crate::check::{Node, go_json_object, immutable};
 
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
 const COLUMN_FORMATS: [&str; 8] = ["byte", "date", "date-time", "double", "float", "int32", "int64", "password"];
-/// The conditions under which a definition's names are settled.
+/// The condition that is true once a definition's names are accepted and it is served.
 const ESTABLISHED: &str = "Established";
-const MAX_SELECTABLE: usize = 8;
+const MAX_SELECTABLE_FIELDS: usize = 8;
 /// The ConversionReview versions that upstream supports.
-const REVIEWS: [&str; 2] = ["v1", "v1beta1"];
+const REVIEW_VERSIONS: [&str; 2] = ["v1", "v1beta1"];
 
 /// Validates a new definition.
 pub(super) fn create(definition: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
-    named(definition, errors);
-    spec(&Node::of(definition, "spec"), interrupt, errors);
+    validate_name(definition, errors);
+    spec(&Node::field(definition, "spec"), interrupt, errors);
     status(definition, errors);
     errors.extend(approval::validate(definition, None));
 }
 
 /// Validates an update.
 pub(super) fn update(new: &Value, old: &Value, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
-    let (now, before) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    spec(&now, interrupt, errors);
+    let (new_spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    spec(&new_spec, interrupt, errors);
     if is_established(old) {
-        immutable(&now, &before, "scope", errors);
-        immutable(&now.get("names"), &before.get("names"), "kind", errors);
+        immutable(&new_spec, &old_spec, "scope", errors);
+        immutable(&new_spec.get("names"), &old_spec.get("names"), "kind", errors);
         errors.extend(ca_bundle::validate(new).filter(|_| ca_bundle::validate(old).is_none()));
     }
-    immutable(&now, &before, "group", errors);
-    immutable(&now.get("names"), &before.get("names"), "plural", errors);
+    immutable(&new_spec, &old_spec, "group", errors);
+    immutable(&new_spec.get("names"), &old_spec.get("names"), "plural", errors);
     status(new, errors);
     errors.extend(approval::validate(new, Some(old)));
 }
 
 /// Validates a status update. As upstream, `storedVersions` is left to the client.
 pub(super) fn update_status(definition: &Value, _: &Value, errors: &mut ErrorList) {
-    names(&Node::of(definition, "status").get("acceptedNames"), errors);
+    names(&Node::field(definition, "status").get("acceptedNames"), errors);
 }
 
-/// Whether the names of a definition are settled.
+/// Whether a definition has the `Established` condition.
 #[must_use]
 pub fn is_established(definition: &Value) -> bool {
-    conditions::holds(definition, ESTABLISHED)
+    conditions::is_true(definition, ESTABLISHED)
 }
 
 /// A definition must be named after its resource.
-fn named(definition: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(definition, "spec");
-    let wanted = format!("{}.{}", spec.get("names").str("plural"), spec.str("group"));
-    let metadata = Node::of(definition, "metadata");
+fn validate_name(definition: &Value, errors: &mut ErrorList) {
+    let spec = Node::field(definition, "spec");
+    let expected = format!("{}.{}", spec.get("names").str("plural"), spec.str("group"));
+    let metadata = Node::field(definition, "metadata");
     for key in ["name", "generateName"] {
         let name = metadata.str(key);
-        if !name.is_empty() && name != wanted {
-            let why = "must be spec.names.plural+\".\"+spec.group";
-            errors.push(field::invalid(&metadata.path.child(key), name, why));
+        if !name.is_empty() && name != expected {
+            let detail = "must be spec.names.plural+\".\"+spec.group";
+            errors.push(field::invalid(&metadata.path.child(key), name, detail));
         }
     }
 }
@@ -76,50 +76,52 @@ fn named(definition: &Value, errors: &mut ErrorList) {
 fn spec(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let group = spec.get("group");
     if spec.required("group", errors) {
-        let wrong = names::is_dns1123_subdomain(group.text());
-        if !wrong.is_empty() {
-            errors.push(field::invalid(&group.path, group.text(), wrong.join(",")));
+        let messages = names::is_dns1123_subdomain(group.text());
+        if !messages.is_empty() {
+            errors.push(field::invalid(&group.path, group.text(), messages.join(",")));
         } else if !group.text().contains('.') {
             errors.push(field::invalid(&group.path, group.text(), "should be a domain with at least one dot"));
         }
     }
     spec.required_one_of("scope", &["Cluster", "Namespaced"], errors);
     versions(spec, interrupt, errors);
-    let own = spec.get("names");
+    let crd_names = spec.get("names");
     for key in ["plural", "singular", "kind", "listKind"] {
-        own.required(key, errors);
+        crd_names.required(key, errors);
     }
-    self::names(&own, errors);
+    self::names(&crd_names, errors);
     conversion(&spec.get("conversion"), errors);
     if spec.flag("preserveUnknownFields") {
-        let why =
+        let detail =
             "cannot set to true, set x-kubernetes-preserve-unknown-fields to true in spec.versions[*].schema instead";
-        spec.invalid("preserveUnknownFields", why, errors);
+        spec.invalid("preserveUnknownFields", detail, errors);
     }
 }
 
-fn label(node: &Node<'_>, errors: &mut ErrorList) {
-    let wrong = names::is_dns1035_label(node.text());
-    if !wrong.is_empty() {
-        errors.push(field::invalid(&node.path, node.text(), wrong.join(",")));
+fn validate_label(node: &Node<'_>, errors: &mut ErrorList) {
+    let messages = names::is_dns1035_label(node.text());
+    if !messages.is_empty() {
+        errors.push(field::invalid(&node.path, node.text(), messages.join(",")));
     }
 }
 
 fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
     let versions = spec.list("versions");
     if let Some(first) = versions.first().filter(|first| !first.is_empty("name")) {
-        label(&Node { value: first.get("name").value, path: spec.path.child("version") }, errors);
+        validate_label(&Node { value: first.get("name").value, path: spec.path.child("version") }, errors);
     }
     for version in &versions {
         if !version.get("schema").has("openAPIV3Schema") {
             errors.push(field::required(&version.path.child("schema").child("openAPIV3Schema"), ""));
         }
-        label(&version.get("name"), errors);
+        validate_label(&version.get("name"), errors);
         deprecation(version, errors);
     }
-    let mut refuse = |why: &str| {
+    let mut reject = |detail: &str| {
         let at = spec.path.child("versions");
-        errors.push(field::invalid(&at, spec.get("versions").value, why).showing(shown(spec, &versions)));
+        errors.push(
+            field::invalid(&at, spec.get("versions").value, detail).with_formatted_value(go_format(spec, &versions)),
+        );
     };
     let name = |version: &Node<'_>| version.str("name").to_owned();
     if versions
@@ -127,16 +129,16 @@ fn versions(spec: &Node<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorLi
         .enumerate()
         .any(|(at, version)| versions.iter().take(at).any(|other| name(other) == name(version)))
     {
-        refuse("must contain unique version names");
+        reject("must contain unique version names");
     }
     if versions.iter().filter(|version| version.flag("storage")).count() != 1 {
-        refuse("must have exactly one version marked as storage version");
+        reject("must have exactly one version marked as storage version");
     }
-    for part in alike(spec, &versions, "schema", "validation") {
+    for part in hoisted_parts(spec, &versions, "schema", "validation") {
         validation(&part, interrupt, errors);
     }
-    for (key, above, check) in PARTS {
-        for part in alike(spec, &versions, key, above) {
+    for (key, hoisted_key, check) in PARTS {
+        for part in hoisted_parts(spec, &versions, key, hoisted_key) {
             check(&part, errors);
         }
     }
@@ -149,7 +151,7 @@ type CheckPart = fn(&Part<'_>, &mut ErrorList);
 const PARTS: [(&str, &str, CheckPart); 3] = [
     ("subresources", "subresources", subresources),
     ("additionalPrinterColumns", "additionalPrinterColumns", columns),
-    ("selectableFields", "selectableFields", selectable),
+    ("selectableFields", "selectableFields", selectable_fields),
 ];
 
 /// A part of a version, with that version.
@@ -159,138 +161,144 @@ struct Part<'a> {
 }
 
 /// A part from each version, or just once if it is the same in all.
-fn alike<'a>(spec: &Node<'a>, versions: &[Node<'a>], key: &str, above: &str) -> Vec<Part<'a>> {
+fn hoisted_parts<'a>(spec: &Node<'a>, versions: &[Node<'a>], key: &str, hoisted_key: &str) -> Vec<Part<'a>> {
     let part = |version: &Node<'a>| Part { node: version.get(key), version: version.clone() };
     let Some(first) = versions.first().map(part) else { return Vec::new() };
     if versions.iter().all(|version| version.get(key).value == first.node.value) {
-        let node = Node { path: spec.path.child(above), ..first.node };
+        let node = Node { path: spec.path.child(hoisted_key), ..first.node };
         return vec![Part { node, ..first }];
     }
     versions.iter().map(part).collect()
 }
 
 /// The versions as upstream prints them, with shared parts hoisted out.
-fn shown(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
+fn go_format(spec: &Node<'_>, versions: &[Node<'_>]) -> String {
     if versions.is_empty() {
         return "null".to_owned();
     }
     let json = |version: &Node<'_>, key: &str| go::json(version.get(key).value);
-    let shown = |version: &Node<'_>| {
-        let own = |key: &str, above: &str| {
-            let is_shared = alike(spec, versions, key, above).len() == 1;
+    let format_version = |version: &Node<'_>| {
+        let per_version = |key: &str, hoisted_key: &str| {
+            let is_shared = hoisted_parts(spec, versions, key, hoisted_key).len() == 1;
             if is_shared { "null".to_owned() } else { json(version, key) }
         };
-        in_order([
+        go_json_object([
             ("Name", go::json(&version.str("name").into())),
             ("Served", version.flag("served").to_string()),
             ("Storage", version.flag("storage").to_string()),
             ("Deprecated", version.flag("deprecated").to_string()),
             ("DeprecationWarning", json(version, "deprecationWarning")),
-            ("Schema", own("schema", "")),
-            ("Subresources", own("subresources", "")),
-            ("AdditionalPrinterColumns", own("additionalPrinterColumns", "")),
-            ("SelectableFields", own("selectableFields", "")),
+            ("Schema", per_version("schema", "")),
+            ("Subresources", per_version("subresources", "")),
+            ("AdditionalPrinterColumns", per_version("additionalPrinterColumns", "")),
+            ("SelectableFields", per_version("selectableFields", "")),
         ])
     };
-    format!("[{}]", versions.iter().map(shown).collect::<Vec<_>>().join(","))
+    format!("[{}]", versions.iter().map(format_version).collect::<Vec<_>>().join(","))
 }
 
 fn deprecation(version: &Node<'_>, errors: &mut ErrorList) {
-    let Some(warning) = version.given("deprecationWarning") else { return };
+    let Some(warning) = version.get_opt("deprecationWarning") else { return };
     let text = warning.text();
-    let mut refuse = |why: String| errors.push(field::invalid(&warning.path, text, why));
+    let mut reject = |detail: String| errors.push(field::invalid(&warning.path, text, detail));
     if !version.flag("deprecated") {
-        return refuse("can only be set for deprecated versions".to_owned());
+        return reject("can only be set for deprecated versions".to_owned());
     }
     if text.len() > 256 {
-        refuse("must be <= 256 characters long".to_owned());
+        reject("must be <= 256 characters long".to_owned());
     }
     if text.is_empty() {
-        refuse("must not be an empty string".to_owned());
+        reject("must not be an empty string".to_owned());
     }
     if let Some((index, _)) = text.char_indices().find(|(_, c)| c.is_control() || (c.is_whitespace() && *c != ' ')) {
-        let why = "must only contain printable UTF-8 characters; non-printable character found at index";
-        refuse(format!("{why} {index}"));
+        let detail = "must only contain printable UTF-8 characters; non-printable character found at index";
+        reject(format!("{detail} {index}"));
     }
 }
 
 fn validation(part: &Part<'_>, interrupt: Option<&Interrupt>, errors: &mut ErrorList) {
-    let Some(given) = part.node.given("openAPIV3Schema") else { return };
-    let at = &given.path;
-    let props: Props = match serde_json::from_value(given.value.clone()) {
+    let Some(raw_schema) = part.node.get_opt("openAPIV3Schema") else { return };
+    let at = &raw_schema.path;
+    let props: Props = match serde_json::from_value(raw_schema.value.clone()) {
         Ok(props) => props,
         Err(error) => return errors.push(field::internal(at, error)),
     };
     if part.version.get("subresources").has("status") {
-        root_with_status(&given, errors);
+        validate_root_with_status(&raw_schema, errors);
     }
     if props.nullable {
         errors.push(field::forbidden(&at.child("nullable"), "nullable cannot be true at the root"));
     }
-    let before = errors.len();
+    let error_count = errors.len();
     let unsupported = structural::unsupported(&props);
     if unsupported.is_none() {
         structural::validate(&props, at, errors);
-        if errors.len() == before {
+        if errors.len() == error_count {
             default_values::validate(&props, at, interrupt, errors);
         }
     }
-    let is_structural = unsupported.is_none() && errors.len() == before;
+    let is_structural = unsupported.is_none() && errors.len() == error_count;
     schema::validate(&props, at, errors);
     if is_structural {
         rules::validate(&props, at, errors);
     }
-    if let Some(why) = unsupported.filter(|_| errors.len() == before) {
-        errors.push(field::invalid(at, "", why));
+    if let Some(detail) = unsupported.filter(|_| errors.len() == error_count) {
+        errors.push(field::invalid(at, "", detail));
     }
 }
 
 /// The status subresource is validated against its own schema, so the root may not have validations that would affect
 /// it.
-fn root_with_status(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_root_with_status(root: &Node<'_>, errors: &mut ErrorList) {
     const ALLOWED: &str = "Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum MaxLength \
                            MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items Properties \
                            ExternalDocs Example XPreserveUnknownFields XValidations";
-    const WHERE: &str = "at the root of the schema if the status subresource is enabled";
+    const LOCATION: &str = "at the root of the schema if the status subresource is enabled";
     let is_allowed = |key: &String| {
-        let in_go = key.replace("-kubernetes", "").replace('-', "");
-        ALLOWED.split(' ').any(|allowed| allowed.eq_ignore_ascii_case(&in_go))
+        let go_name = key.replace("-kubernetes", "").replace('-', "");
+        ALLOWED.split(' ').any(|allowed| allowed.eq_ignore_ascii_case(&go_name))
     };
     if !matches!(root.str("type"), "" | "object") {
-        root.invalid("type", format!("only \"object\" is allowed as the type {WHERE}"), errors);
-    } else if root.value.as_object().is_some_and(|said| said.keys().any(|key| !is_allowed(key) && !root.is_empty(key)))
+        root.invalid("type", format!("only \"object\" is allowed as the type {LOCATION}"), errors);
+    } else if root
+        .value
+        .as_object()
+        .is_some_and(|keywords| keywords.keys().any(|key| !is_allowed(key) && !root.is_empty(key)))
     {
-        errors.push(field::invalid(&root.path, root.value, format!("only [{ALLOWED}] fields are allowed {WHERE}")));
+        errors.push(field::invalid(&root.path, root.value, format!("only [{ALLOWED}] fields are allowed {LOCATION}")));
     }
 }
 
-fn path(node: &Node<'_>, below: &[&str], errors: &mut ErrorList) {
+fn validate_json_path(node: &Node<'_>, prefixes: &[&str], errors: &mut ErrorList) {
     let text = node.text();
     if !text.starts_with('.') {
         errors.push(field::invalid(&node.path, text, "must be a simple json path starting with ."));
-    } else if !below.is_empty() && !below.iter().any(|start| text.starts_with(&format!("{start}."))) {
-        let wanted = if below.len() == 1 { below.concat() } else { format!("either {}", below.join(" or ")) };
-        errors.push(field::invalid(&node.path, text, format!("should be a json path under {wanted}")));
+    } else if !prefixes.is_empty() && !prefixes.iter().any(|start| text.starts_with(&format!("{start}."))) {
+        let expected =
+            if prefixes.len() == 1 { prefixes.concat() } else { format!("either {}", prefixes.join(" or ")) };
+        errors.push(field::invalid(&node.path, text, format!("should be a json path under {expected}")));
     }
 }
 
 fn subresources(part: &Part<'_>, errors: &mut ErrorList) {
-    let Some(scale) = part.node.given("scale") else { return };
-    for (key, below) in [("specReplicasPath", ".spec"), ("statusReplicasPath", ".status")] {
+    let Some(scale) = part.node.get_opt("scale") else { return };
+    for (key, prefix) in [("specReplicasPath", ".spec"), ("statusReplicasPath", ".status")] {
         if scale.required(key, errors) {
-            path(&scale.get(key), &[below], errors);
+            validate_json_path(&scale.get(key), &[prefix], errors);
         }
     }
     if !scale.is_empty("labelSelectorPath") {
-        path(&scale.get("labelSelectorPath"), &[".spec", ".status"], errors);
+        validate_json_path(&scale.get("labelSelectorPath"), &[".spec", ".status"], errors);
     }
 }
 
 fn columns(part: &Part<'_>, errors: &mut ErrorList) {
     for column in part.node.items() {
         column.required("name", errors);
-        let one_of = |known: &[&str]| format!("must be one of {}", known.join(","));
-        if column.required_as("type", &one_of(&COLUMN_TYPES), errors) && !COLUMN_TYPES.contains(&column.str("type")) {
+        let one_of = |allowed: &[&str]| format!("must be one of {}", allowed.join(","));
+        if column.required_with_detail("type", &one_of(&COLUMN_TYPES), errors)
+            && !COLUMN_TYPES.contains(&column.str("type"))
+        {
             column.invalid("type", one_of(&COLUMN_TYPES), errors);
         }
         if !column.is_empty("format") && !COLUMN_FORMATS.contains(&column.str("format")) {
@@ -300,69 +308,69 @@ fn columns(part: &Part<'_>, errors: &mut ErrorList) {
         if column.is_empty("jsonPath") {
             errors.push(field::required(&at, ""));
         } else {
-            path(&Node { value: column.get("jsonPath").value, path: at }, &[], errors);
+            validate_json_path(&Node { value: column.get("jsonPath").value, path: at }, &[], errors);
         }
     }
 }
 
-fn selectable(part: &Part<'_>, errors: &mut ErrorList) {
+fn selectable_fields(part: &Part<'_>, errors: &mut ErrorList) {
     let fields = part.node.items();
     let schema = part.version.get("schema").get("openAPIV3Schema");
     if !fields.is_empty() && schema.value.is_null() {
-        let why = "may only be set when validations.schema is included";
-        return errors.push(field::invalid(&part.node.path, "", why));
+        let detail = "may only be set when validations.schema is included";
+        return errors.push(field::invalid(&part.node.path, "", detail));
     }
     let Ok(props) = serde_json::from_value::<Props>(schema.value.clone()) else { return };
     let mut seen: HashSet<&str> = HashSet::new();
-    for selected in &fields {
-        if !selected.required("jsonPath", errors) {
+    for selectable in &fields {
+        if !selectable.required("jsonPath", errors) {
             continue;
         }
-        let path = selected.str("jsonPath");
+        let path = selectable.str("jsonPath");
         let found = match props.find(path, false) {
             Ok((found, _)) => found,
-            Err(why) => {
-                selected.invalid("jsonPath", format!("is an invalid path: {why}"), errors);
+            Err(detail) => {
+                selectable.invalid("jsonPath", format!("is an invalid path: {detail}"), errors);
                 continue;
             }
         };
         if path == ".metadata" || path.starts_with(".metadata.") {
-            selected.invalid("jsonPath", "must not point to fields in metadata", errors);
+            selectable.invalid("jsonPath", "must not point to fields in metadata", errors);
         }
         if !matches!(found.ty.as_str(), "string" | "boolean" | "integer") {
-            let why = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are \
+            let detail = "must point to a field of type string, boolean or integer. Enum string fields and strings with formats are \
                        allowed.";
-            selected.invalid("jsonPath", why, errors);
+            selectable.invalid("jsonPath", detail, errors);
         }
         if seen.contains(&path) {
-            errors.push(field::duplicate(&selected.path.child("jsonPath"), path));
+            errors.push(field::duplicate(&selectable.path.child("jsonPath"), path));
         } else {
             seen.insert(path);
         }
     }
-    if seen.len() > MAX_SELECTABLE {
-        errors.push(field::too_many(&part.node.path, seen.len(), MAX_SELECTABLE));
+    if seen.len() > MAX_SELECTABLE_FIELDS {
+        errors.push(field::too_many(&part.node.path, seen.len(), MAX_SELECTABLE_FIELDS));
     }
 }
 
-fn names(own: &Node<'_>, errors: &mut ErrorList) {
+fn names(crd_names: &Node<'_>, errors: &mut ErrorList) {
     for key in ["plural", "singular"] {
-        if !own.is_empty(key) {
-            label(&own.get(key), errors);
+        if !crd_names.is_empty(key) {
+            validate_label(&crd_names.get(key), errors);
         }
     }
     for key in ["kind", "listKind"] {
-        let wrong = names::is_dns1035_label(&own.str(key).to_lowercase());
-        if !own.is_empty(key) && !wrong.is_empty() {
-            let why = format!("may have mixed case, but should otherwise match: {}", wrong.join(","));
-            own.invalid(key, why, errors);
+        let messages = names::is_dns1035_label(&crd_names.str(key).to_lowercase());
+        if !crd_names.is_empty(key) && !messages.is_empty() {
+            let detail = format!("may have mixed case, but should otherwise match: {}", messages.join(","));
+            crd_names.invalid(key, detail, errors);
         }
     }
-    if !own.is_empty("kind") && own.str("kind") == own.str("listKind") {
-        own.invalid("listKind", "kind and listKind may not be the same", errors);
+    if !crd_names.is_empty("kind") && crd_names.str("kind") == crd_names.str("listKind") {
+        crd_names.invalid("listKind", "kind and listKind may not be the same", errors);
     }
-    for name in own.list("shortNames").iter().chain(&own.list("categories")) {
-        label(name, errors);
+    for name in crd_names.list("shortNames").iter().chain(&crd_names.list("categories")) {
+        validate_label(name, errors);
     }
 }
 
@@ -373,9 +381,9 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
     conversion.required_one_of("strategy", &["None", "Webhook"], errors);
     let webhook = conversion.get("webhook");
     // Upstream reports these two fields without the enclosing webhook in their path.
-    let below = |key: &str, name: &str| Node { value: webhook.get(key).value, path: conversion.path.child(name) };
-    let client = below("clientConfig", "webhookClientConfig");
-    let reviews = below("conversionReviewVersions", "conversionReviewVersions");
+    let flattened = |key: &str, name: &str| Node { value: webhook.get(key).value, path: conversion.path.child(name) };
+    let client = flattened("clientConfig", "webhookClientConfig");
+    let reviews = flattened("conversionReviewVersions", "conversionReviewVersions");
     if conversion.str("strategy") != "Webhook" {
         for (node, is_set) in [(&client, !client.value.is_null()), (&reviews, !reviews.items().is_empty())] {
             if is_set {
@@ -384,7 +392,7 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
         }
         return;
     }
-    match (client.given("url"), client.given("service")) {
+    match (client.get_opt("url"), client.get_opt("service")) {
         _ if client.value.is_null() => {
             errors.push(field::required(&client.path, "required when strategy is set to Webhook"));
         }
@@ -400,35 +408,35 @@ fn conversion(conversion: &Node<'_>, errors: &mut ErrorList) {
         if versions.iter().take(index).any(|other| other.value == version.value) {
             errors.push(field::invalid(&version.path, version.text(), "duplicate version"));
         } else {
-            version.is_named(names::is_dns1035_label, errors);
+            version.check_as_name(names::is_dns1035_label, errors);
         }
     }
-    if !versions.iter().any(|version| REVIEWS.contains(&version.text())) {
-        let why = format!("must include at least one of {}", REVIEWS.join(", "));
-        errors.push(field::invalid(&reviews.path, reviews.value, why));
+    if !versions.iter().any(|version| REVIEW_VERSIONS.contains(&version.text())) {
+        let detail = format!("must include at least one of {}", REVIEW_VERSIONS.join(", "));
+        errors.push(field::invalid(&reviews.path, reviews.value, detail));
     }
 }
 
 /// Validates a definition's status.
 fn status(definition: &Value, errors: &mut ErrorList) {
-    let status = Node::of(definition, "status");
+    let status = Node::field(definition, "status");
     names(&status.get("acceptedNames"), errors);
     let (stored, at) = (status.list("storedVersions"), status.path.child("storedVersions"));
     let value = status.get("storedVersions").value;
     if stored.is_empty() {
         return errors.push(field::invalid(&at, value, "must have at least one stored version"));
     }
-    let versions = Node::of(definition, "spec").list("versions");
+    let versions = Node::field(definition, "spec").list("versions");
     let has = |list: &[Node<'_>], name: &str| list.iter().any(|stored| stored.text() == name);
     for version in versions.iter().filter(|version| version.flag("storage") && !has(&stored, version.str("name"))) {
         errors.push(field::invalid(&at, value, format!("must have the storage version {}", version.str("name"))));
     }
     for version in stored.iter().filter(|stored| !versions.iter().any(|version| version.str("name") == stored.text())) {
         let name = version.text();
-        let why = format!(
+        let detail = format!(
             "missing from spec.versions; {name} was previously a storage version, and must remain in spec.versions until a \
              storage migration ensures no data remains persisted in {name} and removes {name} from status.storedVersions"
         );
-        errors.push(field::invalid(&version.path, name, why));
+        errors.push(field::invalid(&version.path, name, detail));
     }
 }

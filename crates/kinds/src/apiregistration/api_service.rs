@@ -7,7 +7,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
@@ -17,9 +17,9 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apiregistration.k8s.io", "v1", "APIService", "apiservices")
-        .free_finalizers()
-        .names(NameRule::PathSegment)
-        .cluster()
+        .allow_any_finalizer()
+        .name_rule(NameRule::PathSegment)
+        .cluster_scoped()
         .category("api-extensions")
         .stored_at("apiregistration.k8s.io/apiservices")
         .status(Strategy::checked(validate_status).resets(&["metadata"]))
@@ -30,8 +30,10 @@ pub(crate) fn definition() -> Definition {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Service", "string", words("The reference to the service that hosts this API endpoint."), |o, _| service(o)),
-    column("Available", "string", words("Whether this service is available."), |o, _| availability(o)),
+    column("Service", "string", literal("The reference to the service that hosts this API endpoint."), |o, _| {
+        service(o)
+    }),
+    column("Available", "string", literal("Whether this service is available."), |o, _| availability(o)),
     AGE,
 ];
 
@@ -83,39 +85,39 @@ const MAX_GROUP_PRIORITY: i64 = 20_000;
 const MAX_VERSION_PRIORITY: i64 = 1000;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     let (group, version) = (spec.str("group"), spec.str("version"));
-    let metadata = Node::of(obj, "metadata");
+    let metadata = Node::field(obj, "metadata");
     for key in ["generateName", "name"] {
-        let (name, wanted) = (metadata.str(key), format!("{version}.{group}"));
-        if !name.is_empty() && names::is_path_segment(name).is_empty() && name != wanted {
-            metadata.invalid(key, format!("must be `spec.version+\".\"+spec.group`: {wanted:?}"), errors);
+        let (name, expected) = (metadata.str(key), format!("{version}.{group}"));
+        if !name.is_empty() && names::is_path_segment(name).is_empty() && name != expected {
+            metadata.invalid(key, format!("must be `spec.version+\".\"+spec.group`: {expected:?}"), errors);
         }
     }
     if group.is_empty() {
         if version != "v1" {
-            spec.required_as("group", "only v1 may have an empty group and it better be legacy kube", errors);
+            spec.required_with_detail("group", "only v1 may have an empty group and it better be legacy kube", errors);
         }
     } else {
-        spec.named("group", names::is_dns1123_subdomain, errors);
+        spec.check_name("group", names::is_dns1123_subdomain, errors);
     }
-    spec.named("version", names::is_dns1035_label, errors);
+    spec.check_name("version", names::is_dns1035_label, errors);
     for (key, max) in [("groupPriorityMinimum", MAX_GROUP_PRIORITY), ("versionPriority", MAX_VERSION_PRIORITY)] {
         let priority = spec.int(key);
         if !(1..=max).contains(&priority) {
-            let why = format!("must be positive and less than {max}");
-            errors.push(field::invalid(&spec.path.child(key), &priority, why));
+            let detail = format!("must be positive and less than {max}");
+            errors.push(field::invalid(&spec.path.child(key), &priority, detail));
         }
     }
-    let Some(service) = spec.given("service") else {
+    let Some(service) = spec.get_opt("service") else {
         if !spec.is_empty("caBundle") {
             let size = STANDARD.decode(spec.str("caBundle")).map_or(0, |bytes| bytes.len());
-            let why = "local APIServices may not have a caBundle";
-            errors.push(field::invalid(&spec.path.child("caBundle"), &format!("{size} bytes"), why));
+            let detail = "local APIServices may not have a caBundle";
+            errors.push(field::invalid(&spec.path.child("caBundle"), &format!("{size} bytes"), detail));
         }
         if spec.flag("insecureSkipTLSVerify") {
-            let why = "local APIServices may not have insecureSkipTLSVerify";
-            spec.invalid("insecureSkipTLSVerify", why, errors);
+            let detail = "local APIServices may not have insecureSkipTLSVerify";
+            spec.invalid("insecureSkipTLSVerify", detail, errors);
         }
         return;
     };
@@ -128,7 +130,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    for condition in Node::of(new, "status").list("conditions") {
+    for condition in Node::field(new, "status").list("conditions") {
         condition.always_one_of("status", &["True", "False", "Unknown"], errors);
     }
 }

@@ -2,8 +2,8 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::absent;
+use crate::defaults::set_if_absent;
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
-    &[("io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.ServiceReference", |o| absent(o, "port", 443))];
+    &[("io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.ServiceReference", |o| set_if_absent(o, "port", 443))];

@@ -9,7 +9,7 @@ use trireme_machinery::path::Path;
 
 use crate::cells;
 use crate::definition::Definition;
-use crate::table::{AGE, NAME, TableColumn, column, field, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -22,7 +22,7 @@ pub(crate) fn definition() -> Definition {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Controller", "string", words("Controller of the object"), |o, _| controller(o).into()),
+    column("Controller", "string", literal("Controller of the object"), |o, _| controller(o).into()),
     column("Revision", "string", field("apps.v1.ControllerRevision", "revision"), |o, _| cells::number(o, "revision")),
     AGE,
 ];

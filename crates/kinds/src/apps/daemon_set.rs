@@ -16,7 +16,7 @@ use trireme_machinery::meta;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "DaemonSet", "daemonsets")
-        .short(&["ds"])
+        .short_names(&["ds"])
         .category("all")
         .generation()
         .status(Strategy::checked(validate_status))
@@ -39,20 +39,22 @@ impl Hooks for DaemonSet {
     }
 
     fn prepare_create(&self, set: &mut Value, _: &Context<'_>) {
-        let wanted = meta::annotation(set, TEMPLATE_GENERATION).and_then(|g| g.parse::<i64>().ok()).unwrap_or_default();
-        meta::set_annotation(set, TEMPLATE_GENERATION, &wanted.max(1).to_string());
+        let requested =
+            meta::annotation(set, TEMPLATE_GENERATION).and_then(|g| g.parse::<i64>().ok()).unwrap_or_default();
+        meta::set_annotation(set, TEMPLATE_GENERATION, &requested.max(1).to_string());
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        let had = meta::annotation(old, TEMPLATE_GENERATION).and_then(|g| g.parse::<i64>().ok()).unwrap_or_default();
+        let previous =
+            meta::annotation(old, TEMPLATE_GENERATION).and_then(|g| g.parse::<i64>().ok()).unwrap_or_default();
         let changed = new["spec"]["template"] != old["spec"]["template"];
-        meta::set_annotation(new, TEMPLATE_GENERATION, &(had + i64::from(changed)).to_string());
+        meta::set_annotation(new, TEMPLATE_GENERATION, &(previous + i64::from(changed)).to_string());
     }
 
     fn warnings(&self, set: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         match old {
             Some(old) if old["spec"]["template"] == set["spec"]["template"] => Vec::new(),
-            _ => pod_warnings::of_template(set, &["spec", "template"]),
+            _ => pod_warnings::for_template(set, &["spec", "template"]),
         }
     }
 
@@ -64,7 +66,7 @@ impl Hooks for DaemonSet {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
+        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
         errors
     }
@@ -101,17 +103,17 @@ static TABLE: &[TableColumn] = &[
 const TEMPLATE_GENERATION: &str = "deprecated.daemonset.template.generation";
 
 fn validate(set: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(set, "spec");
+    let spec = Node::field(set, "spec");
     spec.selector("selector", errors);
     workload::template_labels(&spec, true, None, errors);
-    if let Some(selector) = spec.given("selector")
+    if let Some(selector) = spec.get_opt("selector")
         && selector.is_empty("matchLabels")
         && selector.is_empty("matchExpressions")
     {
         errors.push(field::invalid(&selector.path, selector.value, "empty selector is invalid for daemonset"));
     }
     workload::template(&spec, errors);
-    workload::always_running(&spec, &spec.get("template"), "DaemonSet", errors);
+    workload::restart_policy_always(&spec, &spec.get("template"), "DaemonSet", errors);
     spec.nonnegative("minReadySeconds", errors);
     strategy(&spec.get("updateStrategy"), errors);
     spec.nonnegative("revisionHistoryLimit", errors);
@@ -125,9 +127,9 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
             let (unavailable, surge) = (rolling.get("maxUnavailable"), rolling.get("maxSurge"));
             for node in [&unavailable, &surge] {
                 workload::number_or_percent(node, errors);
-                workload::at_most_all(node, errors);
+                workload::at_most_100_percent(node, errors);
             }
-            match (workload::amount(&unavailable) != 0, workload::amount(&surge) != 0) {
+            match (workload::int_or_percent_value(&unavailable) != 0, workload::int_or_percent_value(&surge) != 0) {
                 (true, true) => rolling.invalid("maxSurge", "may not be set when maxUnavailable is non-zero", errors),
                 (false, false) => errors.push(field::required(&unavailable.path, "cannot be 0 when maxSurge is 0")),
                 _ => {}
@@ -138,7 +140,7 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     for key in [
         "currentNumberScheduled",
         "numberMisscheduled",
@@ -152,5 +154,5 @@ fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     ] {
         status.nonnegative(key, errors);
     }
-    workload::collisions(new, old, errors);
+    workload::collision_count(new, old, errors);
 }

@@ -6,7 +6,7 @@ use crate::core::pod_warnings;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, literal, wide};
 use crate::workload;
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
@@ -14,7 +14,7 @@ use trireme_machinery::field::{self, ErrorList};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "Deployment", "deployments")
-        .short(&["deploy"])
+        .short_names(&["deploy"])
         .category("all")
         .generation()
         .scale()
@@ -36,8 +36,8 @@ impl Hooks for Deployment {
     }
 
     fn warnings(&self, deployment: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let name = pod_warnings::of_name(deployment, old, "Pod names and hostnames");
-        name.into_iter().chain(pod_warnings::of_workload(deployment, old, &["spec", "template"])).collect()
+        let name = pod_warnings::for_name(deployment, old, "Pod names and hostnames");
+        name.into_iter().chain(pod_warnings::for_workload(deployment, old, &["spec", "template"])).collect()
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
@@ -48,7 +48,7 @@ impl Hooks for Deployment {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
+        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
         errors
     }
@@ -57,7 +57,7 @@ impl Hooks for Deployment {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Ready", "string", words("Number of the pod with ready state"), |o, _| {
+    column("Ready", "string", literal("Number of the pod with ready state"), |o, _| {
         format!("{}/{}", cells::int(o, "status.readyReplicas"), cells::int(o, "spec.replicas")).into()
     }),
     column("Up-to-date", "string", field("apps.v1.DeploymentStatus", "updatedReplicas"), |o, _| {
@@ -73,12 +73,12 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(deployment: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(deployment, "spec");
+    let spec = Node::field(deployment, "spec");
     spec.nonnegative("replicas", errors);
     workload::selector(&spec, "deployment", errors);
     workload::template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::template(&spec, errors);
-    workload::always_running(&spec, &spec.get("template"), "ReplicaSet", errors);
+    workload::restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
     strategy(&spec.get("strategy"), errors);
     for key in ["minReadySeconds", "revisionHistoryLimit", "progressDeadlineSeconds"] {
         spec.nonnegative(key, errors);
@@ -98,10 +98,10 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
             let (unavailable, surge) = (rolling.get("maxUnavailable"), rolling.get("maxSurge"));
             workload::number_or_percent(&unavailable, errors);
             workload::number_or_percent(&surge, errors);
-            if workload::amount(&unavailable) == 0 && workload::amount(&surge) == 0 {
+            if workload::int_or_percent_value(&unavailable) == 0 && workload::int_or_percent_value(&surge) == 0 {
                 rolling.invalid("maxUnavailable", "may not be 0 when `maxSurge` is 0", errors);
             }
-            workload::at_most_all(&unavailable, errors);
+            workload::at_most_100_percent(&unavailable, errors);
         }
         _ => errors.push(field::not_supported(&strategy.path, strategy.value, ["Recreate", "RollingUpdate"])),
     }
@@ -110,5 +110,5 @@ fn strategy(strategy: &Node<'_>, errors: &mut ErrorList) {
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     let counts = ["updatedReplicas", "readyReplicas", "availableReplicas", "unavailableReplicas"];
     workload::status_counts(new, &counts, "readyReplicas", errors);
-    workload::collisions(new, old, errors);
+    workload::collision_count(new, old, errors);
 }

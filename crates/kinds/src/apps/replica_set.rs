@@ -14,7 +14,7 @@ use trireme_machinery::field::ErrorList;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "ReplicaSet", "replicasets")
-        .short(&["rs"])
+        .short_names(&["rs"])
         .category("all")
         .generation()
         .scale()
@@ -35,8 +35,8 @@ impl Hooks for ReplicaSet {
     }
 
     fn warnings(&self, set: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let name = pod_warnings::of_name(set, old, "Pod names and hostnames");
-        name.into_iter().chain(pod_warnings::of_workload(set, old, &["spec", "template"])).collect()
+        let name = pod_warnings::for_name(set, old, "Pod names and hostnames");
+        name.into_iter().chain(pod_warnings::for_workload(set, old, &["spec", "template"])).collect()
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
@@ -47,7 +47,7 @@ impl Hooks for ReplicaSet {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
+        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
         errors
     }
@@ -70,11 +70,11 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(set: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(set, "spec");
+    let spec = Node::field(set, "spec");
     spec.nonnegative("replicas", errors);
     spec.nonnegative("minReadySeconds", errors);
     workload::selector(&spec, "deployment", errors);
     workload::template_labels(&spec, false, Some("invalid label selector"), errors);
     workload::template(&spec, errors);
-    workload::always_running(&spec, &spec.get("template"), "ReplicaSet", errors);
+    workload::restart_policy_always(&spec, &spec.get("template"), "ReplicaSet", errors);
 }

@@ -10,7 +10,7 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, containers, images, words};
+use crate::table::{AGE, NAME, TableColumn, column, containers, images, literal};
 use crate::workload;
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
@@ -19,9 +19,9 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("apps", "v1", "StatefulSet", "statefulsets")
-        .short(&["sts"])
+        .short_names(&["sts"])
         .category("all")
-        .names(NameRule::Label)
+        .name_rule(NameRule::Label)
         .generation()
         .scale()
         .status(Strategy::checked(validate_status))
@@ -37,15 +37,15 @@ impl Hooks for StatefulSet {
     }
 
     fn warnings(&self, set: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let mut warnings = pod_warnings::of_workload(set, old, &["spec", "template"]);
-        for claim in Node::of(set, "spec").list("volumeClaimTemplates") {
+        let mut warnings = pod_warnings::for_workload(set, old, &["spec", "template"]);
+        for claim in Node::field(set, "spec").list("volumeClaimTemplates") {
             // These are the paths that upstream reports.
             let path = if old.is_some() { claim.path.child("Spec") } else { claim.path };
-            warnings.extend(storage_warnings::of_claim_spec(&Node { value: &claim.value["spec"], path }));
+            warnings.extend(storage_warnings::for_claim_spec(&Node { value: &claim.value["spec"], path }));
         }
         if cells::int(set, "spec.revisionHistoryLimit") < 0 {
-            let why = "a negative value retains all historical revisions; a value >= 0 is recommended";
-            warnings.push(format!("spec.revisionHistoryLimit: {why}"));
+            let detail = "a negative value retains all historical revisions; a value >= 0 is recommended";
+            warnings.push(format!("spec.revisionHistoryLimit: {detail}"));
         }
         warnings
     }
@@ -54,12 +54,12 @@ impl Hooks for StatefulSet {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
         // These are immutable, so they are validated only once.
-        let spec = Node::of(obj, "spec");
+        let spec = Node::field(obj, "spec");
         for claim in spec.list("volumeClaimTemplates") {
             pod_spec::claim_spec(&claim.get("spec"), &mut errors);
         }
         if !spec.is_empty("serviceName") {
-            spec.named("serviceName", names::is_dns1123_label, &mut errors);
+            spec.check_name("serviceName", names::is_dns1123_label, &mut errors);
         }
         errors
     }
@@ -67,7 +67,7 @@ impl Hooks for StatefulSet {
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(new, &mut errors);
-        let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
+        let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
         immutable(&new, &old, "selector", &mut errors);
         immutable(&new, &old, "volumeClaimTemplates", &mut errors);
         immutable(&new, &old, "serviceName", &mut errors);
@@ -79,7 +79,7 @@ impl Hooks for StatefulSet {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Ready", "string", words("Number of the pod with ready state"), |o, _| {
+    column("Ready", "string", literal("Number of the pod with ready state"), |o, _| {
         format!("{}/{}", cells::int(o, "status.readyReplicas"), cells::int(o, "spec.replicas")).into()
     }),
     AGE,
@@ -88,14 +88,14 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(set: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(set, "spec");
+    let spec = Node::field(set, "spec");
     if spec.required("podManagementPolicy", errors)
         && !matches!(spec.str("podManagementPolicy"), "OrderedReady" | "Parallel")
     {
         spec.invalid("podManagementPolicy", "must be 'OrderedReady' or 'Parallel'", errors);
     }
     strategy(&spec, errors);
-    if let Some(policy) = spec.given("persistentVolumeClaimRetentionPolicy") {
+    if let Some(policy) = spec.get_opt("persistentVolumeClaimRetentionPolicy") {
         for key in ["whenDeleted", "whenScaled"] {
             policy.always_one_of(key, &["Retain", "Delete"], errors);
         }
@@ -110,7 +110,7 @@ fn validate(set: &Value, errors: &mut ErrorList) {
     workload::selector(&spec, "statefulset", errors);
     workload::template_labels(&spec, false, Some(""), errors);
     template(&spec, errors);
-    workload::always_running(&spec, &spec.get("template"), "StatefulSet", errors);
+    workload::restart_policy_always(&spec, &spec.get("template"), "StatefulSet", errors);
 }
 
 /// Validates the template together with what the set adds to each Pod: a hostname and the volumes of its claims.
@@ -125,8 +125,8 @@ fn template(spec: &Node<'_>, errors: &mut ErrorList) {
         if !claims.is_empty() {
             let mut volumes: Vec<Value> =
                 claims.iter().map(|name| json!({"name": name, "persistentVolumeClaim": {"claimName": name}})).collect();
-            let own = pod.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
-            volumes.extend(own.into_iter().filter(|v| !claims.contains(cells::str(v, "name"))));
+            let declared = pod.get("volumes").and_then(Value::as_array).cloned().unwrap_or_default();
+            volumes.extend(declared.into_iter().filter(|v| !claims.contains(cells::str(v, "name"))));
             pod.insert("volumes".to_owned(), volumes.into());
         }
     }
@@ -135,24 +135,24 @@ fn template(spec: &Node<'_>, errors: &mut ErrorList) {
 
 fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
     let strategy = spec.get("updateStrategy");
-    let rolling = strategy.given("rollingUpdate");
+    let rolling = strategy.get_opt("rollingUpdate");
     match strategy.str("type") {
         "" => errors.push(field::required(&strategy.path, "")),
         "OnDelete" => {
             if let Some(rolling) = rolling {
-                let why = "only allowed for updateStrategy 'RollingUpdate'";
-                errors.push(field::invalid(&rolling.path, rolling.value, why));
+                let detail = "only allowed for updateStrategy 'RollingUpdate'";
+                errors.push(field::invalid(&rolling.path, rolling.value, detail));
             }
         }
         "RollingUpdate" => {
             let Some(rolling) = rolling else { return };
             rolling.nonnegative("partition", errors);
-            if let Some(unavailable) = rolling.given("maxUnavailable") {
+            if let Some(unavailable) = rolling.get_opt("maxUnavailable") {
                 workload::number_or_percent(&unavailable, errors);
-                if workload::amount(&unavailable) == 0 {
+                if workload::int_or_percent_value(&unavailable) == 0 {
                     rolling.invalid("maxUnavailable", "cannot be 0", errors);
                 }
-                workload::at_most_all(&unavailable, errors);
+                workload::at_most_100_percent(&unavailable, errors);
             }
         }
         _ => spec.invalid("updateStrategy", "must be 'RollingUpdate' or 'OnDelete'", errors),
@@ -162,5 +162,5 @@ fn strategy(spec: &Node<'_>, errors: &mut ErrorList) {
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     let counts = ["readyReplicas", "currentReplicas", "updatedReplicas", "availableReplicas"];
     workload::status_counts(new, &counts, "status.readyReplicas", errors);
-    workload::collisions(new, old, errors);
+    workload::collision_count(new, old, errors);
 }

@@ -2,8 +2,8 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::absent;
+use crate::defaults::set_if_absent;
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
-    &[("authentication.v1.TokenRequestSpec", |o| absent(o, "expirationSeconds", 3600))];
+    &[("authentication.v1.TokenRequestSpec", |o| set_if_absent(o, "expirationSeconds", 3600))];

@@ -5,7 +5,7 @@ use crate::definition::Definition;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("authentication.k8s.io", "v1", "SelfSubjectReview", "selfsubjectreviews")
-        .cluster()
-        .only(&["create"])
+        .cluster_scoped()
+        .only_verbs(&["create"])
         .not_stored()
 }

@@ -5,6 +5,6 @@ use crate::definition::Definition;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("authorization.k8s.io", "v1", "LocalSubjectAccessReview", "localsubjectaccessreviews")
-        .only(&["create"])
+        .only_verbs(&["create"])
         .not_stored()
 }

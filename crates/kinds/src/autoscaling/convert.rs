@@ -13,27 +13,28 @@ pub(super) const DEFAULT_CPU_PERCENT: i64 = 80;
 /// Converts v1 to v2.
 pub(super) fn upgrade(mut obj: Value) -> Value {
     obj["apiVersion"] = "autoscaling/v2".into();
-    let mut noted = take_annotations(&mut obj);
-    let mut parsed = |key: &str| noted.remove(key).and_then(|text| serde_json::from_str::<Value>(text.as_str()?).ok());
+    let mut annotations = take_annotations(&mut obj);
+    let mut parsed =
+        |key: &str| annotations.remove(key).and_then(|text| serde_json::from_str::<Value>(text.as_str()?).ok());
     let list = |value: Option<Value>| value.and_then(|v| v.as_array().cloned());
 
     let percent = remove(&mut obj["spec"], "targetCPUUtilizationPercentage");
     let mut metrics: Vec<Value> =
-        list(parsed(METRICS)).unwrap_or_default().iter().map(|m| metric(m, false, Direction::Up)).collect();
-    metrics.extend(percent.map(cpu));
+        list(parsed(METRICS)).unwrap_or_default().iter().map(|m| metric(m, false, Direction::ToV2)).collect();
+    metrics.extend(percent.map(cpu_metric));
     if metrics.is_empty() {
-        metrics.push(cpu(DEFAULT_CPU_PERCENT.into()));
+        metrics.push(cpu_metric(DEFAULT_CPU_PERCENT.into()));
     }
     obj["spec"]["metrics"] = metrics.into();
     if let Some(behavior) = parsed(BEHAVIOR) {
-        obj["spec"]["behavior"] = cased(&behavior, lower);
+        obj["spec"]["behavior"] = map_keys(&behavior, lower_first);
     }
     if let Some(percent) = remove(&mut obj["status"], "currentCPUUtilizationPercentage") {
         obj["status"]["currentMetrics"] =
             json!([{"type": "Resource", "resource": {"name": "cpu", "current": {"averageUtilization": percent}}}]);
     }
     if let Some(current) = list(parsed(CURRENT_METRICS)) {
-        obj["status"]["currentMetrics"] = current.iter().map(|m| metric(m, true, Direction::Up)).collect();
+        obj["status"]["currentMetrics"] = current.iter().map(|m| metric(m, true, Direction::ToV2)).collect();
     }
     if let Some(conditions) = list(parsed(CONDITIONS)) {
         obj["status"]["conditions"] = conditions.into();
@@ -50,7 +51,7 @@ pub(super) fn upgrade(mut obj: Value) -> Value {
 pub(super) fn downgrade(mut obj: Value) -> Value {
     obj["apiVersion"] = "autoscaling/v1".into();
     take_annotations(&mut obj);
-    let mut notes: Vec<(&str, String)> = Vec::new();
+    let mut annotations: Vec<(&str, String)> = Vec::new();
     let list = |value: Option<Value>| value.and_then(|v| v.as_array().cloned()).unwrap_or_default();
 
     let metrics = list(remove(&mut obj["spec"], "metrics"));
@@ -62,12 +63,12 @@ pub(super) fn downgrade(mut obj: Value) -> Value {
     if let Some(cpu) = metrics.iter().find(|m| is_cpu(m)) {
         obj["spec"]["targetCPUUtilizationPercentage"] = cpu["resource"]["target"]["averageUtilization"].clone();
     }
-    let others: Vec<Value> = metrics.iter().filter(|m| !is_cpu(m)).map(|m| metric(m, false, Direction::Down)).collect();
+    let others: Vec<Value> = metrics.iter().filter(|m| !is_cpu(m)).map(|m| metric(m, false, Direction::ToV1)).collect();
     if !others.is_empty() {
-        notes.push((METRICS, Value::from(others).to_string()));
+        annotations.push((METRICS, Value::from(others).to_string()));
     }
     if let Some(behavior) = remove(&mut obj["spec"], "behavior").filter(|b| !b.is_null()) {
-        notes.push((BEHAVIOR, go_behavior(&behavior).to_string()));
+        annotations.push((BEHAVIOR, go_behavior(&behavior).to_string()));
     }
     let current = list(remove(&mut obj["status"], "currentMetrics"));
     for cpu in current.iter().filter(|m| m["type"] == "Resource" && m["resource"]["name"] == "cpu") {
@@ -77,18 +78,18 @@ pub(super) fn downgrade(mut obj: Value) -> Value {
         }
     }
     if !current.is_empty() {
-        let current: Vec<Value> = current.iter().map(|m| metric(m, true, Direction::Down)).collect();
-        notes.push((CURRENT_METRICS, Value::from(current).to_string()));
+        let current: Vec<Value> = current.iter().map(|m| metric(m, true, Direction::ToV1)).collect();
+        annotations.push((CURRENT_METRICS, Value::from(current).to_string()));
     }
     let conditions = list(remove(&mut obj["status"], "conditions"));
     if !conditions.is_empty() {
-        notes.push((CONDITIONS, Value::from(conditions).to_string()));
+        annotations.push((CONDITIONS, Value::from(conditions).to_string()));
     }
     if let Some(status) = obj["status"].as_object_mut() {
         status.entry("currentReplicas").or_insert(0.into());
         status.entry("desiredReplicas").or_insert(0.into());
     }
-    for (key, text) in notes {
+    for (key, text) in annotations {
         obj["metadata"]["annotations"][key] = text.into();
     }
     obj
@@ -98,7 +99,7 @@ fn remove(value: &mut Value, key: &str) -> Option<Value> {
     value.as_object_mut()?.remove(key)
 }
 
-fn cpu(percent: Value) -> Value {
+fn cpu_metric(percent: Value) -> Value {
     json!({"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": percent}}})
 }
 
@@ -121,27 +122,27 @@ fn take_annotations(obj: &mut Value) -> Map<String, Value> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Direction {
-    Up,
-    Down,
+    ToV2,
+    ToV1,
 }
 
 /// Converts one metric spec or metric status to the other version.
-fn metric(metric: &Value, measured: bool, direction: Direction) -> Value {
+fn metric(metric: &Value, is_status: bool, direction: Direction) -> Value {
     let mut out = json!({"type": metric["type"]});
     for source in ["object", "pods", "resource", "containerResource", "external"] {
         if let Some(old) = metric.get(source).filter(|v| !v.is_null()) {
             out[source] = match direction {
-                Direction::Up => source_up(source, old, measured),
-                Direction::Down => source_down(source, old, measured),
+                Direction::ToV2 => source_to_v2(source, old, is_status),
+                Direction::ToV1 => source_to_v1(source, old, is_status),
             };
         }
     }
     out
 }
 
-/// The v1 names of a source's amounts: the value, the average value and the average utilization.
-fn amounts(source: &str, measured: bool) -> [(&'static str, &'static str); 3] {
-    match (source, measured) {
+/// The v1 and v2 names of a source's amounts: the value, the average value and the average utilization.
+fn amount_fields(source: &str, is_status: bool) -> [(&'static str, &'static str); 3] {
+    match (source, is_status) {
         ("object", false) => [("targetValue", "value"), ("averageValue", "averageValue"), ("", "")],
         ("object", true) => [("currentValue", "value"), ("averageValue", "averageValue"), ("", "")],
         (_, false) => [
@@ -158,7 +159,7 @@ fn amounts(source: &str, measured: bool) -> [(&'static str, &'static str); 3] {
 }
 
 /// The fields common to both versions, with their paths in v2.
-fn names(source: &str) -> &'static [(&'static str, &'static [&'static str])] {
+fn identity_fields(source: &str) -> &'static [(&'static str, &'static [&'static str])] {
     match source {
         "object" => &[
             ("target", &["describedObject"]),
@@ -172,9 +173,9 @@ fn names(source: &str) -> &'static [(&'static str, &'static [&'static str])] {
     }
 }
 
-fn source_up(source: &str, old: &Value, measured: bool) -> Value {
+fn source_to_v2(source: &str, old: &Value, is_status: bool) -> Value {
     let mut out = json!({});
-    for (flat, nested) in names(source) {
+    for (flat, nested) in identity_fields(source) {
         if let Some(value) = old.get(flat) {
             let (last, parents) = nested.split_last().unwrap_or((&"", &[]));
             let parent = parents.iter().fold(&mut out, |at, key| &mut at[*key]);
@@ -182,14 +183,14 @@ fn source_up(source: &str, old: &Value, measured: bool) -> Value {
         }
     }
     let mut target = json!({});
-    for (flat, key) in amounts(source, measured) {
+    for (flat, key) in amount_fields(source, is_status) {
         let Some(value) = old.get(flat).filter(|v| !v.is_null()) else { continue };
-        let idle = source == "object" && key == "value" && !measured && !old["averageValue"].is_null();
-        if !(idle && value == "0") {
+        let is_unused = source == "object" && key == "value" && !is_status && !old["averageValue"].is_null();
+        if !(is_unused && value == "0") {
             target[key] = value.clone();
         }
     }
-    if measured {
+    if is_status {
         out["current"] = target;
         return out;
     }
@@ -207,29 +208,29 @@ fn source_up(source: &str, old: &Value, measured: bool) -> Value {
     out
 }
 
-fn source_down(source: &str, old: &Value, measured: bool) -> Value {
+fn source_to_v1(source: &str, old: &Value, is_status: bool) -> Value {
     let mut out = json!({});
-    for (flat, nested) in names(source) {
+    for (flat, nested) in identity_fields(source) {
         let value = cells::at(old, &nested.join("."));
         if !value.is_null() {
             out[*flat] = value.clone();
         }
     }
-    let target = &old[if measured { "current" } else { "target" }];
-    for (flat, key) in amounts(source, measured) {
+    let target = &old[if is_status { "current" } else { "target" }];
+    for (flat, key) in amount_fields(source, is_status) {
         if let Some(value) = target.get(key).filter(|v| !v.is_null()) {
             out[flat] = value.clone();
         }
     }
     // These cannot be absent in version 1.
-    let always: &[&str] = match (source, measured) {
+    let required: &[&str] = match (source, is_status) {
         ("object", false) => &["targetValue"],
         ("object" | "external", true) => &["currentValue"],
         ("pods", false) => &["targetAverageValue"],
         ("pods" | "resource" | "containerResource", true) => &["currentAverageValue"],
         _ => &[],
     };
-    for key in always {
+    for key in required {
         if out.get(key).is_none() {
             out[*key] = "0".into();
         }
@@ -246,7 +247,7 @@ fn go_behavior(behavior: &Value) -> Value {
         json!({
             "StabilizationWindowSeconds": rules["stabilizationWindowSeconds"],
             "SelectPolicy": rules["selectPolicy"],
-            "Policies": cased(&rules["policies"], upper),
+            "Policies": map_keys(&rules["policies"], upper_first),
             "Tolerance": rules["tolerance"],
         })
     };
@@ -254,28 +255,28 @@ fn go_behavior(behavior: &Value) -> Value {
 }
 
 /// A value with its keys rewritten and its nulls dropped.
-fn cased(value: &Value, case: fn(&str) -> String) -> Value {
+fn map_keys(value: &Value, case: fn(&str) -> String) -> Value {
     match value {
         Value::Object(map) => map
             .iter()
             .filter(|(_, v)| !v.is_null())
-            .map(|(k, v)| (case(k), cased(v, case)))
+            .map(|(k, v)| (case(k), map_keys(v, case)))
             .collect::<Map<String, Value>>()
             .into(),
-        Value::Array(list) => list.iter().map(|v| cased(v, case)).collect(),
+        Value::Array(list) => list.iter().map(|v| map_keys(v, case)).collect(),
         other => other.clone(),
     }
 }
 
-fn lower(key: &str) -> String {
-    first(key, |c| c.to_ascii_lowercase())
+fn lower_first(key: &str) -> String {
+    map_first_char(key, |c| c.to_ascii_lowercase())
 }
 
-fn upper(key: &str) -> String {
-    first(key, |c| c.to_ascii_uppercase())
+fn upper_first(key: &str) -> String {
+    map_first_char(key, |c| c.to_ascii_uppercase())
 }
 
-fn first(key: &str, case: fn(&char) -> char) -> String {
+fn map_first_char(key: &str, case: fn(&char) -> char) -> String {
     let mut chars = key.chars();
     chars.next().map(|c| case(&c)).into_iter().chain(chars).collect()
 }

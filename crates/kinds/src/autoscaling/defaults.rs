@@ -4,32 +4,32 @@ use serde_json::{Value, json};
 use trireme_machinery::schema::DefaultFn;
 
 use super::convert::{DEFAULT_CPU_PERCENT, METRICS};
-use crate::defaults::{Object, absent, empty, ensure, fill_from, object};
+use crate::defaults::{Object, ensure, fill_from, object, set_if_absent, set_if_empty};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
-    ("autoscaling.v1.HorizontalPodAutoscaler", first_version),
+    ("autoscaling.v1.HorizontalPodAutoscaler", autoscaler_v1),
     ("autoscaling.v2.HorizontalPodAutoscaler", autoscaler),
 ];
 
 fn min_replicas(autoscaler: &mut Object) {
     if let Some(spec) = ensure(autoscaler, "spec") {
-        absent(spec, "minReplicas", 1);
+        set_if_absent(spec, "minReplicas", 1);
     }
 }
 
-fn first_version(autoscaler: &mut Object) {
+fn autoscaler_v1(autoscaler: &mut Object) {
     min_replicas(autoscaler);
     let metadata = autoscaler.get("metadata").cloned().unwrap_or_default();
     if let Some(spec) = object(autoscaler, "spec").filter(|_| metadata["annotations"][METRICS].is_null()) {
-        absent(spec, "targetCPUUtilizationPercentage", DEFAULT_CPU_PERCENT);
+        set_if_absent(spec, "targetCPUUtilizationPercentage", DEFAULT_CPU_PERCENT);
     }
 }
 
 fn autoscaler(autoscaler: &mut Object) {
     min_replicas(autoscaler);
     let Some(spec) = object(autoscaler, "spec") else { return };
-    empty(
+    set_if_empty(
         spec,
         "metrics",
         json!([{"type": "Resource", "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 80}}}]),

@@ -15,7 +15,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("autoscaling", "v2", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
-        .short(&["hpa"])
+        .short_names(&["hpa"])
         .category("all")
         .generation()
         .status(Strategy::checked(validate_status))
@@ -42,8 +42,8 @@ impl Hooks for HorizontalPodAutoscaler {
             let target = cells::at(obj, "spec.scaleTargetRef");
             (target["apiVersion"].clone(), target["kind"].clone())
         };
-        let kept = target(new) == target(old);
-        validate(new, if kept { Target::Kept } else { Target::New }, &mut errors);
+        let is_unchanged = target(new) == target(old);
+        validate(new, if is_unchanged { Target::Unchanged } else { Target::New }, &mut errors);
         errors
     }
 }
@@ -75,20 +75,20 @@ pub(crate) fn min_pods(autoscaler: &Value) -> Value {
 /// The current and target values of each metric.
 pub(crate) fn targets(autoscaler: &Value) -> String {
     let statuses = cells::list(autoscaler, "status.currentMetrics");
-    let all: Vec<String> = cells::list(autoscaler, "spec.metrics")
+    let targets: Vec<String> = cells::list(autoscaler, "spec.metrics")
         .iter()
         .enumerate()
         .map(|(i, spec)| target(spec, statuses.get(i).unwrap_or(&Value::Null)))
         .collect();
-    match all.len() {
+    match targets.len() {
         0 => "<none>".to_owned(),
-        n if n > 2 => format!("{} + {} more...", all[..2].join(", "), n - 2),
-        _ => all.join(", "),
+        n if n > 2 => format!("{} + {} more...", targets[..2].join(", "), n - 2),
+        _ => targets.join(", "),
     }
 }
 
 fn target(spec: &Value, status: &Value) -> String {
-    let (source, named) = match cells::str(spec, "type") {
+    let (source, is_resource) = match cells::str(spec, "type") {
         "External" => ("external", false),
         "Pods" => ("pods", false),
         "Object" => ("object", false),
@@ -99,21 +99,21 @@ fn target(spec: &Value, status: &Value) -> String {
     let (spec, current) = (&spec[source], &status[source]["current"]);
     let amount = |value: &Value| if value.is_null() { "<unknown>".to_owned() } else { cells::quantity(value) };
     let percent =
-        |value: &Value, otherwise: &str| value.as_i64().map_or_else(|| otherwise.to_owned(), |n| format!("{n}%"));
-    let wanted = &spec["target"];
-    let by_average = !wanted["averageValue"].is_null();
-    if named {
+        |value: &Value, fallback: &str| value.as_i64().map_or_else(|| fallback.to_owned(), |n| format!("{n}%"));
+    let desired = &spec["target"];
+    let by_average = !desired["averageValue"].is_null();
+    if is_resource {
         let name = cells::str(spec, "name");
         if by_average {
-            return format!("{name}: {}/{}", amount(&current["averageValue"]), amount(&wanted["averageValue"]));
+            return format!("{name}: {}/{}", amount(&current["averageValue"]), amount(&desired["averageValue"]));
         }
-        let target = percent(&wanted["averageUtilization"], "<auto>");
+        let target = percent(&desired["averageUtilization"], "<auto>");
         return format!("{name}: {}/{target}", percent(&current["averageUtilization"], "<unknown>"));
     }
     match (by_average, source) {
-        (true, "pods") => format!("{}/{}", amount(&current["averageValue"]), amount(&wanted["averageValue"])),
-        (true, _) => format!("{}/{} (avg)", amount(&current["averageValue"]), amount(&wanted["averageValue"])),
-        (false, _) => format!("{}/{}", amount(&current["value"]), amount(&wanted["value"])),
+        (true, "pods") => format!("{}/{}", amount(&current["averageValue"]), amount(&desired["averageValue"])),
+        (true, _) => format!("{}/{} (avg)", amount(&current["averageValue"]), amount(&desired["averageValue"])),
+        (false, _) => format!("{}/{}", amount(&current["value"]), amount(&desired["value"])),
     }
 }
 
@@ -123,11 +123,11 @@ enum Target {
     /// The target is new, so it is validated.
     New,
     /// The target is unchanged.
-    Kept,
+    Unchanged,
 }
 
 fn validate(obj: &Value, target: Target, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     spec.nonnegative("minReplicas", errors);
     let max = spec.int("maxReplicas");
     if max == 0 {
@@ -136,38 +136,38 @@ fn validate(obj: &Value, target: Target, errors: &mut ErrorList) {
         errors.push(field::invalid(&spec.path.child("maxReplicas"), &max, "must be greater than or equal to 1"));
     }
     if spec.opt_int("minReplicas").is_some_and(|min| max < min) {
-        let why = "must be greater than or equal to `minReplicas`";
-        errors.push(field::invalid(&spec.path.child("maxReplicas"), &max, why));
+        let detail = "must be greater than or equal to `minReplicas`";
+        errors.push(field::invalid(&spec.path.child("maxReplicas"), &max, detail));
     }
-    let scaled = spec.get("scaleTargetRef");
-    reference(&scaled, target == Target::New, scaled.str("kind") == "ReplicationController", errors);
+    let target_ref = spec.get("scaleTargetRef");
+    reference(&target_ref, target == Target::New, target_ref.str("kind") == "ReplicationController", errors);
     let metrics = spec.list("metrics");
     metrics.iter().for_each(|m| metric(m, target == Target::New, errors));
-    let from_zero = metrics.iter().any(|m| matches!(m.str("type"), "Object" | "External"));
-    if spec.opt_int("minReplicas") == Some(0) && !from_zero {
-        let why = "must specify at least one Object or External metric to support scaling to zero replicas";
-        errors.push(field::forbidden(&spec.path.child("metrics"), why));
+    let can_scale_to_zero = metrics.iter().any(|m| matches!(m.str("type"), "Object" | "External"));
+    if spec.opt_int("minReplicas") == Some(0) && !can_scale_to_zero {
+        let detail = "must specify at least one Object or External metric to support scaling to zero replicas";
+        errors.push(field::forbidden(&spec.path.child("metrics"), detail));
     }
     for direction in ["scaleUp", "scaleDown"] {
-        if let Some(rules) = spec.get("behavior").given(direction) {
+        if let Some(rules) = spec.get("behavior").get_opt(direction) {
             scaling_rules(&rules, errors);
         }
     }
 }
 
-fn reference(reference: &Node<'_>, versioned: bool, any_group: bool, errors: &mut ErrorList) {
+fn reference(reference: &Node<'_>, check_version: bool, any_group: bool, errors: &mut ErrorList) {
     reference.required_name("kind", names::is_path_segment, errors);
     reference.required_name("name", names::is_path_segment, errors);
     let version = reference.str("apiVersion");
-    if !versioned {
+    if !check_version {
         return;
     }
     if version.matches('/').count() > 1 {
-        let why = format!("unexpected GroupVersion string: {version}");
-        errors.push(field::invalid(&reference.path.child("apiVersion"), version, why));
+        let detail = format!("unexpected GroupVersion string: {version}");
+        errors.push(field::invalid(&reference.path.child("apiVersion"), version, detail));
     } else if !any_group && version.split_once('/').is_none_or(|(group, _)| group.is_empty()) {
-        let why = "apiVersion must specify API group";
-        errors.push(field::invalid(&reference.path.child("apiVersion"), version, why));
+        let detail = "apiVersion must specify API group";
+        errors.push(field::invalid(&reference.path.child("apiVersion"), version, detail));
     }
 }
 
@@ -179,17 +179,17 @@ const SOURCES: &[(&str, &str)] = &[
     ("ContainerResource", "containerResource"),
 ];
 
-fn metric(metric: &Node<'_>, versioned: bool, errors: &mut ErrorList) {
-    metric.required_as("type", "must specify a metric source type", errors);
+fn metric(metric: &Node<'_>, check_version: bool, errors: &mut ErrorList) {
+    metric.required_with_detail("type", "must specify a metric source type", errors);
     metric.always_one_of("type", &["ContainerResource", "External", "Object", "Pods", "Resource"], errors);
     let present: Vec<&str> = SOURCES.iter().map(|(_, key)| *key).filter(|key| metric.has(key)).collect();
     if let Some(key) = present.first() {
-        source(key, &metric.get(key), versioned, errors);
+        source(key, &metric.get(key), check_version, errors);
     }
     let expected = SOURCES.iter().find(|(ty, _)| *ty == metric.str("type")).map(|(_, key)| *key);
     if let Some(key) = expected.filter(|key| !metric.has(key)) {
-        let why = "must populate information for the given metric source";
-        errors.push(field::required(&metric.path.child(key), why));
+        let detail = "must populate information for the given metric source";
+        errors.push(field::required(&metric.path.child(key), detail));
     }
     if present.len() != 1 {
         for key in present.into_iter().filter(|key| Some(*key) != expected) {
@@ -198,74 +198,74 @@ fn metric(metric: &Node<'_>, versioned: bool, errors: &mut ErrorList) {
     }
 }
 
-fn source(key: &str, source: &Node<'_>, versioned: bool, errors: &mut ErrorList) {
+fn source(key: &str, source: &Node<'_>, check_version: bool, errors: &mut ErrorList) {
     let target = source.get("target");
-    let identified = |errors: &mut ErrorList| {
+    let validate_metric = |errors: &mut ErrorList| {
         let metric = source.get("metric");
-        if metric.required_as("name", "must specify a metric name", errors) {
-            metric.named("name", names::is_path_segment, errors);
+        if metric.required_with_detail("name", "must specify a metric name", errors) {
+            metric.check_name("name", names::is_path_segment, errors);
         }
-        target_of(&target, errors);
+        metric_target(&target, errors);
     };
-    let need = |field: &str, why: &str, errors: &mut ErrorList| {
-        errors.push(field::required(&target.path.child(field), why));
+    let require = |field: &str, detail: &str, errors: &mut ErrorList| {
+        errors.push(field::required(&target.path.child(field), detail));
     };
     let (value, average) = (target.has("value"), target.has("averageValue"));
     match key {
         "object" => {
-            reference(&source.get("describedObject"), versioned, true, errors);
-            identified(errors);
+            reference(&source.get("describedObject"), check_version, true, errors);
+            validate_metric(errors);
             if !value && !average {
-                need("averageValue", "must set either a target value or averageValue", errors);
+                require("averageValue", "must set either a target value or averageValue", errors);
             }
         }
         "external" => {
-            identified(errors);
+            validate_metric(errors);
             if !value && !average {
-                need("averageValue", "must set either a target value for metric or a per-pod target", errors);
+                require("averageValue", "must set either a target value for metric or a per-pod target", errors);
             }
             if value && average {
-                let why = "may not set both a target value for metric and a per-pod target";
-                target.forbidden("value", why, errors);
+                let detail = "may not set both a target value for metric and a per-pod target";
+                target.forbidden("value", detail, errors);
             }
         }
         "pods" => {
-            identified(errors);
+            validate_metric(errors);
             if !average {
-                need("averageValue", "must specify a positive target averageValue", errors);
+                require("averageValue", "must specify a positive target averageValue", errors);
             }
         }
         _ => {
-            let named = source.required_as("name", "must specify a resource name", errors);
+            let has_name = source.required_with_detail("name", "must specify a resource name", errors);
             if key == "containerResource" {
-                if named {
+                if has_name {
                     let at = source.path.child("name");
                     pod_spec::container_resource_name(source.str("name"), &at, errors);
                 }
-                if source.required_as("container", "must specify a container", errors) {
-                    source.named("container", names::is_dns1123_label, errors);
+                if source.required_with_detail("container", "must specify a container", errors) {
+                    source.check_name("container", names::is_dns1123_label, errors);
                 }
             }
-            target_of(&target, errors);
+            metric_target(&target, errors);
             let utilization = target.has("averageUtilization");
             if !utilization && !average {
-                let why = "must set either a target raw value or a target utilization";
-                need("averageUtilization", why, errors);
+                let detail = "must set either a target raw value or a target utilization";
+                require("averageUtilization", detail, errors);
             }
             if utilization && average {
-                let why = "may not set both a target raw value and a target utilization";
-                target.forbidden("averageValue", why, errors);
+                let detail = "may not set both a target raw value and a target utilization";
+                target.forbidden("averageValue", detail, errors);
             }
         }
     }
 }
 
-fn target_of(target: &Node<'_>, errors: &mut ErrorList) {
-    target.required_as("type", "must specify a metric target type", errors);
+fn metric_target(target: &Node<'_>, errors: &mut ErrorList) {
+    target.required_with_detail("type", "must specify a metric target type", errors);
     let ty = target.str("type");
     if !matches!(ty, "Utilization" | "Value" | "AverageValue") {
-        let why = "must be either Utilization, Value, or AverageValue";
-        errors.push(field::invalid(&target.path.child("type"), ty, why));
+        let detail = "must be either Utilization, Value, or AverageValue";
+        errors.push(field::invalid(&target.path.child("type"), ty, detail));
     }
     for key in ["value", "averageValue"] {
         if target.get(key).quantity().is_some_and(|q| q.is_zero() || q.is_negative()) {
@@ -277,20 +277,20 @@ fn target_of(target: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-const MAX_WINDOW: i64 = 3600;
-const MAX_PERIOD: i64 = 1800;
+const MAX_WINDOW_SECONDS: i64 = 3600;
+const MAX_PERIOD_SECONDS: i64 = 1800;
 
 fn scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
     let window = rules.int("stabilizationWindowSeconds");
     if window < 0 {
         rules.invalid("stabilizationWindowSeconds", "must be greater than or equal to zero", errors);
     }
-    if window > MAX_WINDOW {
-        let why = format!("must be less than or equal to {MAX_WINDOW}");
-        rules.invalid("stabilizationWindowSeconds", why, errors);
+    if window > MAX_WINDOW_SECONDS {
+        let detail = format!("must be less than or equal to {MAX_WINDOW_SECONDS}");
+        rules.invalid("stabilizationWindowSeconds", detail, errors);
     }
     rules.one_of("selectPolicy", &["Disabled", "Max", "Min"], errors);
-    rules.required_as("policies", "must specify at least one Policy", errors);
+    rules.required_with_detail("policies", "must specify at least one Policy", errors);
     for policy in rules.list("policies") {
         policy.always_one_of("type", &["Percent", "Pods"], errors);
         for key in ["value", "periodSeconds"] {
@@ -298,8 +298,8 @@ fn scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
                 errors.push(field::invalid(&policy.path.child(key), &policy.int(key), "must be greater than zero"));
             }
         }
-        if policy.int("periodSeconds") > MAX_PERIOD {
-            policy.invalid("periodSeconds", format!("must be less than or equal to {MAX_PERIOD}"), errors);
+        if policy.int("periodSeconds") > MAX_PERIOD_SECONDS {
+            policy.invalid("periodSeconds", format!("must be less than or equal to {MAX_PERIOD_SECONDS}"), errors);
         }
     }
     if rules.get("tolerance").quantity().is_some_and(|q| q.is_negative()) {
@@ -309,7 +309,7 @@ fn scaling_rules(rules: &Node<'_>, errors: &mut ErrorList) {
 
 /// The counts have the same names in both versions.
 pub(super) fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     status.nonnegative("currentReplicas", errors);
     status.nonnegative("desiredReplicas", errors);
 }

@@ -14,7 +14,7 @@ use crate::table::TableColumn;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("autoscaling", "v1", "HorizontalPodAutoscaler", "horizontalpodautoscalers")
-        .short(&["hpa"])
+        .short_names(&["hpa"])
         .category("all")
         .stored_as("autoscaling/v2")
         .generation()

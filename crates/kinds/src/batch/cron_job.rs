@@ -17,7 +17,7 @@ use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wi
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("batch", "v1", "CronJob", "cronjobs")
-        .short(&["cj"])
+        .short_names(&["cj"])
         .category("all")
         .generation()
         .status(Strategy::unchecked())
@@ -33,8 +33,8 @@ impl Hooks for CronJob {
     }
 
     fn warnings(&self, job: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let spec = Node::of(job, "spec");
-        let mut warnings = super::warnings::of(job, old, &spec.get("jobTemplate").get("spec"));
+        let spec = Node::field(job, "spec");
+        let mut warnings = super::warnings::for_job_spec(job, old, &spec.get("jobTemplate").get("spec"));
         if spec.str("schedule").contains("TZ") {
             let warning = "cannot use TZ or CRON_TZ in spec.spec.schedule, use timeZone instead, see \
                            https://kubernetes.io/docs/concepts/workloads/controllers/cron-jobs/ for more details";
@@ -90,19 +90,19 @@ fn last_schedule(job: &Value, now: Timestamp) -> Value {
 }
 
 /// A Job's name is the CronJob's name plus a numeric suffix.
-const MAX_NAME: usize = 52;
+const MAX_NAME_LEN: usize = 52;
 
 fn validate_all(job: &Value, old: Option<&Value>, errors: &mut ErrorList) {
     let name = meta::name(job);
-    if old.is_none() && name.len() > MAX_NAME {
-        let why = format!("must be no more than {MAX_NAME} characters");
-        errors.push(field::invalid(&Path::new("metadata").child("name"), name, why));
+    if old.is_none() && name.len() > MAX_NAME_LEN {
+        let detail = format!("must be no more than {MAX_NAME_LEN} characters");
+        errors.push(field::invalid(&Path::new("metadata").child("name"), name, detail));
     }
-    let spec = Node::of(job, "spec");
+    let spec = Node::field(job, "spec");
     if spec.required("schedule", errors) {
         schedule::validate(&spec, old.is_some_and(|old| cells::str(old, "spec.schedule").contains("TZ")), errors);
     }
-    if let Some(zone) = spec.given("timeZone")
+    if let Some(zone) = spec.get_opt("timeZone")
         && old.is_none_or(|old| old["spec"]["timeZone"] != *zone.value)
     {
         schedule::time_zone(&zone, errors);

@@ -15,17 +15,17 @@ pub(super) fn count(text: &str, completions: i64) -> Result<i64, String> {
 }
 
 /// The first index common to both. Unparsable intervals are skipped.
-pub(super) fn first_common(one: &str, other: &str, completions: i64) -> Option<i64> {
-    let [mut one, mut other] =
-        [one, other].map(|text| text.split(',').filter_map(|fragment| interval(fragment, completions).ok()).peekable());
+pub(super) fn first_common(a: &str, b: &str, completions: i64) -> Option<i64> {
+    let [mut a, mut b] =
+        [a, b].map(|text| text.split(',').filter_map(|fragment| interval(fragment, completions).ok()).peekable());
     loop {
-        let ((from, to), (other_from, other_to)) = (*one.peek()?, *other.peek()?);
-        if to < other_from {
-            one.next();
-        } else if other_to < from {
-            other.next();
+        let ((from, to), (b_from, b_to)) = (*a.peek()?, *b.peek()?);
+        if to < b_from {
+            a.next();
+        } else if b_to < from {
+            b.next();
         } else {
-            return Some(from.max(other_from));
+            return Some(from.max(b_from));
         }
     }
 }
@@ -38,7 +38,7 @@ fn interval(fragment: &str, completions: i64) -> Result<(i64, i64), String> {
         Err(_) => Err(format!("cannot convert string to integer for index: {part:?}")),
     };
     match fragment.split('-').collect::<Vec<_>>()[..] {
-        [only] => index(only).map(|only| (only, only)),
+        [single] => index(single).map(|single| (single, single)),
         [from, to] => increasing(index(from)?, index(to)?),
         _ => Err(format!(
             "the fragment {fragment:?} violates the requirement that an index interval can have at most two parts separated by '-'"

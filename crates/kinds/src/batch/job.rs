@@ -17,7 +17,7 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, containers, field, images, literal, wide};
 
 const ORPHAN_WARNING: &str = "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
                          remove them or set propagationPolicy=Orphan to suppress this warning";
@@ -28,7 +28,7 @@ pub(crate) fn definition() -> Definition {
         .category("all")
         .generation()
         .status(Strategy::checked(super::status::validate))
-        .orphans()
+        .orphans_by_default()
         .propagation_warning(ORPHAN_WARNING)
         .hooks(Job)
 }
@@ -68,21 +68,21 @@ impl Hooks for Job {
     }
 
     fn warnings(&self, job: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        super::warnings::of(job, old, &Node::of(job, "spec"))
+        super::warnings::for_job_spec(job, old, &Node::field(job, "spec"))
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        generated_selector(obj, &mut errors);
-        let spec = Node::of(obj, "spec");
-        spec_and_selector(&spec, &mut errors);
-        name_allows_completions(obj, &spec, &mut errors);
+        validate_generated_selector(obj, &mut errors);
+        let spec = Node::field(obj, "spec");
+        validate_spec_and_selector(&spec, &mut errors);
+        validate_indexed_hostname(obj, &spec, &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        spec_and_selector(&Node::of(new, "spec"), &mut errors);
+        validate_spec_and_selector(&Node::field(new, "spec"), &mut errors);
         update::validate(new, old, &mut errors);
         errors
     }
@@ -91,9 +91,9 @@ impl Hooks for Job {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Status", "string", words("Status of the job."), |o, _| status(o).into()),
+    column("Status", "string", literal("Status of the job."), |o, _| status(o).into()),
     column("Completions", "string", field("batch.v1.JobStatus", "succeeded"), |o, _| completions(o).into()),
-    column("Duration", "string", words("Time required to complete the job."), |o, now| duration(o, now).into()),
+    column("Duration", "string", literal("Time required to complete the job."), |o, now| duration(o, now).into()),
     AGE,
     containers(|o, _| cells::names(o, "spec.template.spec.containers")),
     images(|o, _| cells::images(o, "spec.template.spec.containers")),
@@ -101,22 +101,22 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn status(job: &Value) -> &'static str {
-    if conditions::holds(job, "Complete") {
+    if conditions::is_true(job, "Complete") {
         "Complete"
-    } else if conditions::holds(job, "Failed") {
+    } else if conditions::is_true(job, "Failed") {
         "Failed"
     } else if meta::is_deleting(job) {
         "Terminating"
     } else {
-        let under_way = ["Suspended", "FailureTarget", "SuccessCriteriaMet"];
-        under_way.into_iter().find(|c| conditions::holds(job, c)).unwrap_or("Running")
+        let interim = ["Suspended", "FailureTarget", "SuccessCriteriaMet"];
+        interim.into_iter().find(|c| conditions::is_true(job, c)).unwrap_or("Running")
     }
 }
 
 fn completions(job: &Value) -> String {
     let (succeeded, parallelism) = (cells::int(job, "status.succeeded"), cells::int(job, "spec.parallelism"));
     match cells::at(job, "spec.completions").as_i64() {
-        Some(wanted) => format!("{succeeded}/{wanted}"),
+        Some(desired) => format!("{succeeded}/{desired}"),
         None if parallelism > 1 => format!("{succeeded}/1 of {parallelism}"),
         None => format!("{succeeded}/1"),
     }
@@ -126,7 +126,7 @@ fn duration(job: &Value, now: Timestamp) -> String {
     let time = |path: &str| cells::str(job, path).parse::<Timestamp>().ok();
     match (time("status.startTime"), time("status.completionTime")) {
         (None, _) => String::new(),
-        (Some(start), end) => cells::human(end.unwrap_or(now).as_second() - start.as_second()),
+        (Some(start), end) => cells::human_duration(end.unwrap_or(now).as_second() - start.as_second()),
     }
 }
 
@@ -144,8 +144,8 @@ fn generate_selector(job: &mut Value) {
 
 const CONTROLLER_UID: &str = "batch.kubernetes.io/controller-uid";
 
-fn generated_selector(job: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(job, "spec");
+fn validate_generated_selector(job: &Value, errors: &mut ErrorList) {
+    let spec = Node::field(job, "spec");
     if spec.flag("manualSelector") || !spec.has("selector") {
         return;
     }
@@ -173,7 +173,7 @@ fn generated_selector(job: &Value, errors: &mut ErrorList) {
     }
 }
 
-fn spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
     validate::spec(spec, errors);
     if spec.has("selector") {
         spec.selector("selector", errors);
@@ -184,13 +184,13 @@ fn spec_and_selector(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// The Pods of an indexed Job are named after their index.
-fn name_allows_completions(job: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_indexed_hostname(job: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
     let completions = spec.int("completions");
     if spec.str("completionMode") == "Indexed" && completions > 0 {
         let host = format!("{}-{}", meta::name(job), completions - 1);
         if !names::is_dns1123_label(&host).is_empty() {
-            let why = format!("will not able to create pod with invalid DNS label: {host}");
-            errors.push(field::invalid(&Path::new("metadata").child("name"), meta::name(job), why));
+            let detail = format!("will not able to create pod with invalid DNS label: {host}");
+            errors.push(field::invalid(&Path::new("metadata").child("name"), meta::name(job), detail));
         }
     }
 }

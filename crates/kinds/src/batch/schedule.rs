@@ -8,8 +8,8 @@ use crate::check::Node;
 /// Validates a spec's schedule. It may name a time zone only if the old one did (`had_zone`).
 pub(super) fn validate(spec: &Node<'_>, had_zone: bool, errors: &mut ErrorList) {
     let text = spec.str("schedule");
-    if let Err(why) = Schedule::parse(text) {
-        spec.invalid("schedule", why, errors);
+    if let Err(detail) = Schedule::parse(text) {
+        spec.invalid("schedule", detail, errors);
     }
     if text.contains("TZ") {
         if !had_zone {

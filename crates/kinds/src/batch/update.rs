@@ -5,34 +5,34 @@ use trireme_machinery::field::ErrorList;
 use trireme_machinery::{conditions, tree};
 
 use crate::cells;
-use crate::check::{Node, immutable, immutable_whole};
+use crate::check::{Node, immutable, immutable_struct};
 use crate::strategy::reset;
 
 /// Follows upstream's `ValidateJobSpecUpdate`.
-pub(super) fn validate(job: &Value, before: &Value, errors: &mut ErrorList) {
-    let (new, old) = (&Node::of(job, "spec"), &Node::of(before, "spec"));
+pub(super) fn validate(job: &Value, old_job: &Value, errors: &mut ErrorList) {
+    let (new, old) = (&Node::field(job, "spec"), &Node::field(old_job, "spec"));
     completions(new, old, errors);
     for key in ["selector", "completionMode", "podFailurePolicy", "backoffLimitPerIndex", "managedBy", "successPolicy"]
     {
         immutable(new, old, key, errors);
     }
-    if is_suspended_and_idle(before) {
-        queued_template(&new.get("template"), &old.value["template"], errors);
+    if is_suspended_and_idle(old_job) {
+        validate_suspended_template(&new.get("template"), &old.value["template"], errors);
     } else {
-        immutable_whole(new, old, "template", "core.v1.PodTemplateSpec", errors);
+        immutable_struct(new, old, "template", "core.v1.PodTemplateSpec", errors);
     }
 }
 
 /// An elastic indexed Job must change completions and parallelism together.
 fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
-    let (is, was) = (new.opt_int("completions"), old.opt_int("completions"));
-    if is == was {
+    let (new_count, old_count) = (new.opt_int("completions"), old.opt_int("completions"));
+    if new_count == old_count {
         return;
     }
-    let elastic = new.str("completionMode") == "Indexed" && is.is_some() && was.is_some();
+    let elastic = new.str("completionMode") == "Indexed" && new_count.is_some() && old_count.is_some();
     if !elastic {
         immutable(new, old, "completions", errors);
-    } else if is != new.opt_int("parallelism") {
+    } else if new_count != new.opt_int("parallelism") {
         new.invalid(
             "completions",
             format!("can only be modified in tandem with {}", new.path.child("parallelism")),
@@ -43,12 +43,12 @@ fn completions(new: &Node<'_>, old: &Node<'_>, errors: &mut ErrorList) {
 
 /// Whether a Job is suspended and has no running Pods.
 fn is_suspended_and_idle(job: &Value) -> bool {
-    let has_stopped = job["status"]["startTime"].is_null() || conditions::holds(job, "Suspended");
+    let has_stopped = job["status"]["startTime"].is_null() || conditions::is_true(job, "Suspended");
     job["spec"]["suspend"] == true && has_stopped && cells::int(job, "status.active") == 0
 }
 
 /// A job queue may change the Pods' scheduling, resources and metadata, but nothing else.
-fn queued_template(new: &Node<'_>, old: &Value, errors: &mut ErrorList) {
+fn validate_suspended_template(new: &Node<'_>, old: &Value, errors: &mut ErrorList) {
     let mut allowed = old.clone();
     for key in ["nodeSelector", "tolerations", "schedulingGates"] {
         reset(&mut allowed, new.value, &["spec", key]);
@@ -59,9 +59,9 @@ fn queued_template(new: &Node<'_>, old: &Value, errors: &mut ErrorList) {
     }
     for list in [["spec", "containers"], ["spec", "initContainers"]] {
         let containers = tree::get_mut(&mut allowed, &list).and_then(Value::as_array_mut).into_iter().flatten();
-        for (container, asked) in containers.zip(tree::list(new.value, &list)) {
-            reset(container, asked, &["resources"]);
+        for (container, requested) in containers.zip(tree::list(new.value, &list)) {
+            reset(container, requested, &["resources"]);
         }
     }
-    immutable_whole(new, &Node::root(&allowed), "spec", "core.v1.PodSpec", errors);
+    immutable_struct(new, &Node::root(&allowed), "spec", "core.v1.PodSpec", errors);
 }

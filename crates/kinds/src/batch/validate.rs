@@ -7,11 +7,11 @@ use crate::check::Node;
 use crate::core::pod_spec;
 
 const MAX_PARALLELISM_INDEXED: i64 = 100_000;
-const MANY_COMPLETIONS: i64 = 100_000;
-const MAX_PARALLELISM_MANY: i64 = 10_000;
+const COMPLETIONS_SOFT_LIMIT: i64 = 100_000;
+const MAX_PARALLELISM_HIGH_COMPLETIONS: i64 = 10_000;
 const MAX_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
-const MAX_MANAGED_BY: usize = 63;
+const MAX_MANAGED_BY_LEN: usize = 63;
 const ACTIONS: [&str; 4] = ["Count", "FailIndex", "FailJob", "Ignore"];
 
 /// Validates a spec, except for its selector.
@@ -43,10 +43,10 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
             }
         }
     }
-    if let Some(policy) = spec.given("podFailurePolicy") {
+    if let Some(policy) = spec.get_opt("podFailurePolicy") {
         failure_policy(spec, &policy, errors);
     }
-    if let Some(policy) = spec.given("successPolicy") {
+    if let Some(policy) = spec.get_opt("successPolicy") {
         success_policy(spec, &policy, indexed, errors);
     }
     if spec.has("podFailurePolicy") {
@@ -69,7 +69,7 @@ pub(super) fn spec(spec: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
-    let Some(manager) = spec.given("managedBy") else { return };
+    let Some(manager) = spec.get_opt("managedBy") else { return };
     let text = manager.text();
     if text.is_empty() {
         errors.push(field::required(&manager.path, ""));
@@ -95,8 +95,8 @@ fn managed_by(spec: &Node<'_>, errors: &mut ErrorList) {
             )),
         }
     }
-    if text.len() > MAX_MANAGED_BY {
-        errors.push(field::too_long(&manager.path, MAX_MANAGED_BY));
+    if text.len() > MAX_MANAGED_BY_LEN {
+        errors.push(field::too_long(&manager.path, MAX_MANAGED_BY_LEN));
     }
 }
 
@@ -107,30 +107,35 @@ fn indexed(spec: &Node<'_>, errors: &mut ErrorList) {
         errors.push(field::required(&spec.path.child("completions"), "when completion mode is Indexed"));
     }
     if parallelism > MAX_PARALLELISM_INDEXED {
-        let why = format!("must be less than or equal to {MAX_PARALLELISM_INDEXED} when completion mode is Indexed");
-        spec.invalid("parallelism", why, errors);
+        let detail = format!("must be less than or equal to {MAX_PARALLELISM_INDEXED} when completion mode is Indexed");
+        spec.invalid("parallelism", detail, errors);
     }
     if let (Some(completions), Some(failed)) = (completions, failed)
         && failed > completions
     {
         spec.invalid("maxFailedIndexes", "must be less than or equal to completions", errors);
     }
-    if failed.is_some_and(|f| f > MANY_COMPLETIONS) {
-        spec.invalid("maxFailedIndexes", format!("must be less than or equal to {MANY_COMPLETIONS}"), errors);
+    if failed.is_some_and(|f| f > COMPLETIONS_SOFT_LIMIT) {
+        spec.invalid("maxFailedIndexes", format!("must be less than or equal to {COMPLETIONS_SOFT_LIMIT}"), errors);
     }
-    if completions.is_some_and(|c| c > MANY_COMPLETIONS) && spec.has("backoffLimitPerIndex") {
-        let with = format!("when completions are above {MANY_COMPLETIONS} and used with backoff limit per index");
+    if completions.is_some_and(|c| c > COMPLETIONS_SOFT_LIMIT) && spec.has("backoffLimitPerIndex") {
+        let condition =
+            format!("when completions are above {COMPLETIONS_SOFT_LIMIT} and used with backoff limit per index");
         if failed.is_none() {
-            let why = format!("must be specified when completions is above {MANY_COMPLETIONS}");
-            errors.push(field::required(&spec.path.child("maxFailedIndexes"), why));
+            let detail = format!("must be specified when completions is above {COMPLETIONS_SOFT_LIMIT}");
+            errors.push(field::required(&spec.path.child("maxFailedIndexes"), detail));
         }
-        if parallelism > MAX_PARALLELISM_MANY {
-            spec.invalid("parallelism", format!("must be less than or equal to {MAX_PARALLELISM_MANY} {with}"), errors);
+        if parallelism > MAX_PARALLELISM_HIGH_COMPLETIONS {
+            spec.invalid(
+                "parallelism",
+                format!("must be less than or equal to {MAX_PARALLELISM_HIGH_COMPLETIONS} {condition}"),
+                errors,
+            );
         }
-        if failed.is_some_and(|f| f > MAX_PARALLELISM_MANY) {
+        if failed.is_some_and(|f| f > MAX_PARALLELISM_HIGH_COMPLETIONS) {
             spec.invalid(
                 "maxFailedIndexes",
-                format!("must be less than or equal to {MAX_PARALLELISM_MANY} {with}"),
+                format!("must be less than or equal to {MAX_PARALLELISM_HIGH_COMPLETIONS} {condition}"),
                 errors,
             );
         }
@@ -155,22 +160,22 @@ fn failure_policy(spec: &Node<'_>, policy: &Node<'_>, errors: &mut ErrorList) {
             }
             _ => rule.one_of("action", &ACTIONS, errors),
         }
-        if let Some(codes) = rule.given("onExitCodes") {
+        if let Some(codes) = rule.get_opt("onExitCodes") {
             exit_codes(&codes, &names, errors);
         }
         conditions(&rule, errors);
-        let why = match (rule.has("onExitCodes"), !rule.is_empty("onPodConditions")) {
+        let detail = match (rule.has("onExitCodes"), !rule.is_empty("onPodConditions")) {
             (true, true) => "specifying both OnExitCodes and OnPodConditions is not supported",
             (false, false) => "specifying one of OnExitCodes and OnPodConditions is required",
             _ => continue,
         };
-        errors.push(omitted(&rule, why));
+        errors.push(invalid_without_value(&rule, detail));
     }
 }
 
 /// An error that does not print the value.
-fn omitted(node: &Node<'_>, why: &str) -> field::Error {
-    let mut error = field::invalid(&node.path, "", why);
+fn invalid_without_value(node: &Node<'_>, detail: &str) -> field::Error {
+    let mut error = field::invalid(&node.path, "", detail);
     error.bad_value = None;
     error
 }
@@ -186,7 +191,7 @@ fn conditions(rule: &Node<'_>, errors: &mut ErrorList) {
         errors.push(field::too_many(&rule.path.child("onPodConditions"), patterns.len(), MAX_RULES));
     }
     for pattern in patterns {
-        pattern.named("type", names::is_qualified_name, errors);
+        pattern.check_name("type", names::is_qualified_name, errors);
         if pattern.is_empty("status") {
             errors.push(field::required(&pattern.path.child("status"), format!("valid values: {}", quoted(&STATUS))));
         } else {
@@ -202,9 +207,9 @@ fn exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
     } else {
         codes.one_of("operator", &OPERATORS, errors);
     }
-    if codes.given("containerName").is_some_and(|n| !containers.contains(&n.text())) {
-        let why = "must be one of the container or initContainer names in the pod template";
-        codes.invalid("containerName", why, errors);
+    if codes.get_opt("containerName").is_some_and(|n| !containers.contains(&n.text())) {
+        let detail = "must be one of the container or initContainer names in the pod template";
+        codes.invalid("containerName", detail, errors);
     }
     let values = codes.list("values");
     if values.is_empty() {
@@ -233,19 +238,23 @@ fn exit_codes(codes: &Node<'_>, containers: &[&str], errors: &mut ErrorList) {
 fn success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mut ErrorList) {
     let rules = policy.list("rules");
     if !indexed {
-        let why = "requires indexed completion mode";
-        errors.push(field::invalid(&policy.path, policy.value, why));
+        let detail = "requires indexed completion mode";
+        errors.push(field::invalid(&policy.path, policy.value, detail));
         return;
     }
     if rules.is_empty() {
-        policy.required_as("rules", "at least one rules must be specified when the successPolicy is specified", errors);
+        policy.required_with_detail(
+            "rules",
+            "at least one rules must be specified when the successPolicy is specified",
+            errors,
+        );
     }
     if rules.len() > MAX_RULES {
         errors.push(field::too_many(&policy.path.child("rules"), rules.len(), MAX_RULES));
     }
     let completions = spec.int("completions");
     for rule in rules {
-        let (indexes, count) = (rule.given("succeededIndexes"), rule.opt_int("succeededCount"));
+        let (indexes, count) = (rule.get_opt("succeededIndexes"), rule.opt_int("succeededCount"));
         if indexes.is_none() && count.is_none() {
             errors.push(field::required(
                 &rule.path,
@@ -256,20 +265,22 @@ fn success_policy(spec: &Node<'_>, policy: &Node<'_>, indexed: bool, errors: &mu
         if let Some(indexes) = &indexes {
             match super::indexes::count(indexes.text(), completions) {
                 Ok(number) => total = Some(number),
-                Err(why) => rule.invalid("succeededIndexes", format!("error parsing succeededIndexes: {why}"), errors),
+                Err(error) => {
+                    rule.invalid("succeededIndexes", format!("error parsing succeededIndexes: {error}"), errors)
+                }
             }
         }
         rule.nonnegative("succeededCount", errors);
         let Some(count) = count else { continue };
         if count > completions {
-            let why = format!("must be less than or equal to {completions} (the number of specified completions)");
-            rule.invalid("succeededCount", why, errors);
+            let detail = format!("must be less than or equal to {completions} (the number of specified completions)");
+            rule.invalid("succeededCount", detail, errors);
         }
         if let Some(total) = total.filter(|t| count > *t) {
-            let why = format!(
+            let detail = format!(
                 "must be less than or equal to {total} (the number of indexes in the specified succeededIndexes field)"
             );
-            rule.invalid("succeededCount", why, errors);
+            rule.invalid("succeededCount", detail, errors);
         }
     }
 }

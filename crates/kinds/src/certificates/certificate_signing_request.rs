@@ -12,18 +12,18 @@ use super::signing_status::{self, pem_blocks};
 use crate::definition::{Definition, UPDATE_VERBS};
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
-use crate::table::{AGE, NAME, TableColumn, column, field, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal};
 use crate::{cells, signers};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "CertificateSigningRequest", "certificatesigningrequests")
-        .cluster()
-        .short(&["csr"])
-        .updated_through("approval", &UPDATE_VERBS, signing_status::approval())
+        .cluster_scoped()
+        .short_names(&["csr"])
+        .update_subresource("approval", &UPDATE_VERBS, signing_status::approval())
         .status(signing_status::status())
-        .keeps_spec()
-        .names(NameRule::PathSegment)
+        .preserves_spec()
+        .name_rule(NameRule::PathSegment)
         .hooks(CertificateSigningRequest)
 }
 
@@ -72,21 +72,26 @@ impl Hooks for CertificateSigningRequest {
 static TABLE: &[TableColumn] = &[
     NAME,
     AGE,
-    column("SignerName", "string", words(SIGNER), |o, _| cells::text_or(o, "spec.signerName", "<none>")),
-    column("Requestor", "string", words("Base64-encoded PKCS#10 CSR data"), |o, _| cells::text(o, "spec.username")),
+    column("SignerName", "string", literal(SIGNER_DESCRIPTION), |o, _| cells::text_or(o, "spec.signerName", "<none>")),
+    column("Requestor", "string", literal("Base64-encoded PKCS#10 CSR data"), |o, _| cells::text(o, "spec.username")),
     column(
         "RequestedDuration",
         "string",
         field("certificates.v1.CertificateSigningRequestSpec", "expirationSeconds"),
-        |o, _| cells::at(o, "spec.expirationSeconds").as_i64().map_or_else(|| "<none>".to_owned(), cells::human).into(),
+        |o, _| {
+            cells::at(o, "spec.expirationSeconds")
+                .as_i64()
+                .map_or_else(|| "<none>".to_owned(), cells::human_duration)
+                .into()
+        },
     ),
-    column("Condition", "string", words("Conditions applied to the request, such as approval or denial."), |o, _| {
+    column("Condition", "string", literal("Conditions applied to the request, such as approval or denial."), |o, _| {
         condition(o).into()
     }),
 ];
 
 /// The column descriptions are those of the v1beta1 fields.
-const SIGNER: &str = "Requested signer for the request. It is a qualified name in the form: `scope-hostname.io/name`. If \
+const SIGNER_DESCRIPTION: &str = "Requested signer for the request. It is a qualified name in the form: `scope-hostname.io/name`. If \
                       empty, it will be defaulted:\n 1. If it's a kubelet client certificate, it is assigned\n    \
                       \"kubernetes.io/kube-apiserver-client-kubelet\".\n 2. If it's a kubelet serving certificate, it is \
                       assigned\n    \"kubernetes.io/kubelet-serving\".\n 3. Otherwise, it is assigned \
@@ -140,12 +145,12 @@ const USAGES: &[&str] = &[
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 /// The shortest RSA key whose signature we can check.
 const MIN_RSA_BYTES: usize = 2048 / 8;
-const MIN_SECONDS: i64 = 600;
+const MIN_EXPIRATION_SECONDS: i64 = 600;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
-    if let Err(why) = verify(&spec.get("request")) {
-        spec.invalid("request", why, errors);
+    let spec = Node::field(obj, "spec");
+    if let Err(detail) = verify(&spec.get("request")) {
+        spec.invalid("request", detail, errors);
     }
     spec.required("usages", errors);
     for usage in spec.list("usages").iter().filter(|u| !USAGES.contains(&u.text())) {
@@ -161,11 +166,11 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     if spec.str("signerName") == LEGACY_SIGNER {
         spec.invalid("signerName", "the legacy signerName is not allowed via this API version", errors);
     } else {
-        signers::name(&spec.get("signerName"), errors);
+        signers::validate_name(&spec.get("signerName"), errors);
     }
-    if spec.opt_int("expirationSeconds").is_some_and(|n| n < MIN_SECONDS) {
-        let why = "may not specify a duration less than 600 seconds (10 minutes)";
-        spec.invalid("expirationSeconds", why, errors);
+    if spec.opt_int("expirationSeconds").is_some_and(|n| n < MIN_EXPIRATION_SECONDS) {
+        let detail = "may not specify a duration less than 600 seconds (10 minutes)";
+        spec.invalid("expirationSeconds", detail, errors);
     }
 }
 

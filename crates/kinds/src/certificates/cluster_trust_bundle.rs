@@ -17,9 +17,9 @@ use crate::{cells, signers};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("certificates.k8s.io", "v1", "ClusterTrustBundle", "clustertrustbundles")
-        .cluster()
+        .cluster_scoped()
         .conditional_update()
-        .names(NameRule::OfKind)
+        .name_rule(NameRule::OfKind)
         .hooks(ClusterTrustBundle)
 }
 
@@ -36,20 +36,20 @@ impl Hooks for ClusterTrustBundle {
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
-        let mut errors = names(obj);
-        anchors(&Node::of(obj, "spec").get("trustBundle"), &mut errors);
+        let mut errors = validate_names(obj);
+        validate_anchors(&Node::field(obj, "spec").get("trustBundle"), &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        let mut errors = names(new);
-        let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
+        let mut errors = validate_names(new);
+        let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
         // An unchanged bundle is not validated again, in case a later release is stricter.
-        if is.str("trustBundle") != was.str("trustBundle") {
-            anchors(&is.get("trustBundle"), &mut errors);
+        if spec.str("trustBundle") != old_spec.str("trustBundle") {
+            validate_anchors(&spec.get("trustBundle"), &mut errors);
         }
-        if is.str("signerName") != was.str("signerName") {
-            is.invalid("signerName", IMMUTABLE, &mut errors);
+        if spec.str("signerName") != old_spec.str("signerName") {
+            spec.invalid("signerName", IMMUTABLE, &mut errors);
         }
         errors
     }
@@ -68,24 +68,24 @@ const MAX_BYTES: usize = 1024 * 1024;
 const OMITTED: &str = "<value omitted>";
 
 /// Validates the bundle's name and signer name.
-fn names(obj: &Value) -> ErrorList {
+fn validate_names(obj: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let signer = Node::of(obj, "spec").get("signerName");
+    let signer = Node::field(obj, "spec").get("signerName");
     for (key, prefix) in [("generateName", true), ("name", false)] {
         let name = obj["metadata"][key].as_str().unwrap_or_default();
         if !name.is_empty() {
-            let wrong = signers::bundle_name(signer.text(), name, prefix).into_iter();
-            errors.extend(wrong.map(|why| field::invalid(&Path::new("metadata").child(key), name, why)));
+            let messages = signers::validate_bundle_name(signer.text(), name, prefix).into_iter();
+            errors.extend(messages.map(|detail| field::invalid(&Path::new("metadata").child(key), name, detail)));
         }
     }
     if !signer.text().is_empty() {
-        signers::name(&signer, &mut errors);
+        signers::validate_name(&signer, &mut errors);
     }
     errors
 }
 
 /// Validates the certificates: at least one, all CAs, and no duplicates.
-fn anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
+fn validate_anchors(bundle: &Node<'_>, errors: &mut ErrorList) {
     if bundle.text().len() > MAX_BYTES {
         errors.push(field::too_long(&bundle.path, MAX_BYTES));
         return;
@@ -120,8 +120,8 @@ fn problem(block: &Block) -> Option<String> {
     let Ok(([], certificate)) = x509_parser::parse_x509_certificate(&block.contents) else {
         return Some("does not parse as X.509".to_owned());
     };
-    let is_authority = certificate.basic_constraints().ok().flatten().is_some_and(|basic| basic.value.ca);
-    (!is_authority).then(|| "does not have the CA bit set".to_owned())
+    let is_ca = certificate.basic_constraints().ok().flatten().is_some_and(|basic| basic.value.ca);
+    (!is_ca).then(|| "does not have the CA bit set".to_owned())
 }
 
 #[cfg(test)]
@@ -138,7 +138,7 @@ mod tests {
         params.self_signed(&KeyPair::generate().unwrap()).unwrap().pem()
     }
 
-    fn refusal(name: &str, signer: &str, bundle: &str) -> String {
+    fn errors_for(name: &str, signer: &str, bundle: &str) -> String {
         let obj = json!({"metadata": {"name": name}, "spec": {"signerName": signer, "trustBundle": bundle}});
         let errors = ClusterTrustBundle.validate(&obj, &Context::internal(jiff::Timestamp::UNIX_EPOCH));
         errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
@@ -146,18 +146,18 @@ mod tests {
 
     /// The cases and messages are those of `TestValidateClusterTrustBundle` in Kubernetes 1.37.
     #[test]
-    fn bundles_hold_anchors_under_their_signers_name() {
+    fn validates_names_and_trust_anchors() {
         let good = certificate(IsCa::Ca(BasicConstraints::Unconstrained));
         let other = certificate(IsCa::Ca(BasicConstraints::Unconstrained));
-        assert_eq!(refusal("foo", "", &good), "");
-        assert_eq!(refusal("k8s.io:bar:foo", "k8s.io/bar", &format!("{good}\n{other}")), "");
-        let name = |name: &str, why: &str| format!("metadata.name: Invalid value: {name:?}: {why}");
+        assert_eq!(errors_for("foo", "", &good), "");
+        assert_eq!(errors_for("k8s.io:bar:foo", "k8s.io/bar", &format!("{good}\n{other}")), "");
+        let name = |name: &str, detail: &str| format!("metadata.name: Invalid value: {name:?}: {detail}");
         let colon = "ClusterTrustBundle without signer name must not have \":\" in its name";
-        assert_eq!(refusal("k8s.io:bar:foo", "", &good), name("k8s.io:bar:foo", colon));
+        assert_eq!(errors_for("k8s.io:bar:foo", "", &good), name("k8s.io:bar:foo", colon));
         let prefix = "ClusterTrustBundle for signerName k8s.io/bar must be named with prefix k8s.io:bar:";
-        assert_eq!(refusal("foo", "k8s.io/bar", &good), name("foo", prefix));
-        let bundle = |why: &str| format!("spec.trustBundle: Invalid value: \"<value omitted>\": {why}");
-        for (text, why) in [
+        assert_eq!(errors_for("foo", "k8s.io/bar", &good), name("foo", prefix));
+        let bundle = |detail: &str| format!("spec.trustBundle: Invalid value: \"<value omitted>\": {detail}");
+        for (text, detail) in [
             ("garbage".to_owned(), "at least one trust anchor must be provided"),
             (good.replace("CERTIFICATE", "NOTACERTIFICATE"), "entry 0 has bad block type: NOTACERTIFICATE"),
             (good.replacen("-----\n", "-----\nkey: value\n\n", 1), "entry 0 has PEM block headers"),
@@ -168,13 +168,13 @@ mod tests {
             (certificate(IsCa::ExplicitNoCa), "entry 0 does not have the CA bit set"),
             (format!("{good}{other}{good}"), "duplicate trust anchor (indices [0 2])"),
         ] {
-            assert_eq!(refusal("foo", "", &text), bundle(why));
+            assert_eq!(errors_for("foo", "", &text), bundle(detail));
         }
     }
 
     #[test]
     fn the_signer_is_immutable_and_unchanged_bundles_stay_valid() {
-        let of = |signer: &str, bundle: &str| {
+        let bundle = |signer: &str, bundle: &str| {
             let name = if signer.is_empty() { "foo".to_owned() } else { "k8s.io:bar:foo".to_owned() };
             json!({"metadata": {"name": name}, "spec": {"signerName": signer, "trustBundle": bundle}})
         };
@@ -182,10 +182,10 @@ mod tests {
             let errors = ClusterTrustBundle.validate_update(new, old, &Context::internal(jiff::Timestamp::UNIX_EPOCH));
             errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
         };
-        assert_eq!(update(&of("", "old"), &of("", "old")), "");
+        assert_eq!(update(&bundle("", "old"), &bundle("", "old")), "");
         let empty = "spec.trustBundle: Invalid value: \"<value omitted>\": at least one trust anchor must be provided";
-        assert_eq!(update(&of("", "new"), &of("", "old")), empty);
+        assert_eq!(update(&bundle("", "new"), &bundle("", "old")), empty);
         let changed = "spec.signerName: Invalid value: \"k8s.io/bar\": field is immutable";
-        assert_eq!(update(&of("k8s.io/bar", "old"), &of("", "old")), changed);
+        assert_eq!(update(&bundle("k8s.io/bar", "old"), &bundle("", "old")), changed);
     }
 }

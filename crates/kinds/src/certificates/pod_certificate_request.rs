@@ -9,7 +9,7 @@ use crate::check::{Node, immutable};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{NAME, TableColumn, column, field, wide, words};
+use crate::table::{NAME, TableColumn, column, field, literal, wide};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -33,7 +33,7 @@ impl Hooks for PodCertificateRequest {
 
     fn validate(&self, request: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        pod_certificate_spec::validate(&Node::of(request, "spec"), &mut errors);
+        pod_certificate_spec::validate(&Node::field(request, "spec"), &mut errors);
         errors
     }
 
@@ -62,7 +62,7 @@ static TABLE: &[TableColumn] = &[
     column("SignerName", "string", field("certificates.v1.PodCertificateRequestSpec", "signerName"), |o, _| {
         cells::text(o, "spec.signerName")
     }),
-    column("State", "string", words("Is the request Pending, Issued, Denied, or Failed?"), |o, _| state(o).into()),
+    column("State", "string", literal("Is the request Pending, Issued, Denied, or Failed?"), |o, _| state(o).into()),
     wide(
         "UnverifiedUserAnnotations",
         "string",
@@ -72,8 +72,8 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn state(request: &Value) -> &str {
-    let last = cells::list(request, "status.conditions").iter().rev().filter_map(|c| c["type"].as_str());
-    last.into_iter().find(|ty| matches!(*ty, "Issued" | "Denied" | "Failed")).unwrap_or("Pending")
+    let types = cells::list(request, "status.conditions").iter().rev().filter_map(|c| c["type"].as_str());
+    types.into_iter().find(|ty| matches!(*ty, "Issued" | "Denied" | "Failed")).unwrap_or("Pending")
 }
 
 fn validate_status(new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
@@ -105,7 +105,7 @@ mod tests {
         }})
     }
 
-    fn text(errors: &ErrorList) -> String {
+    fn join_errors(errors: &ErrorList) -> String {
         errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
     }
 
@@ -117,24 +117,24 @@ mod tests {
     #[test]
     fn validates_the_spec() {
         let good = request(&KeyPair::generate().unwrap());
-        let refusal = |key: &str, value: Value| {
+        let errors_for = |key: &str, value: Value| {
             let mut changed = good.clone();
             changed["spec"][key] = value;
-            text(&PodCertificateRequest.validate(&changed, &context()))
+            join_errors(&PodCertificateRequest.validate(&changed, &context()))
         };
-        assert_eq!(refusal("podName", json!("p")), "");
-        assert_eq!(refusal("podUID", json!("")), "spec.podUID: Invalid value: \"\": must not be empty");
+        assert_eq!(errors_for("podName", json!("p")), "");
+        assert_eq!(errors_for("podUID", json!("")), "spec.podUID: Invalid value: \"\": must not be empty");
         let missing = "spec.maxExpirationSeconds: Required value: must be set";
-        assert_eq!(refusal("maxExpirationSeconds", Value::Null), missing);
+        assert_eq!(errors_for("maxExpirationSeconds", Value::Null), missing);
         let range = "spec.maxExpirationSeconds: Invalid value: 3599: must be in the range [3600, 7862400]";
-        assert_eq!(refusal("maxExpirationSeconds", json!(3599)), range);
+        assert_eq!(errors_for("maxExpirationSeconds", json!(3599)), range);
         let none =
             "spec: Invalid value: exactly one of (stubPKCS10Request) or (pkixPublicKey, proofOfPossession) must be set";
-        assert_eq!(refusal("stubPKCS10Request", Value::Null), none);
+        assert_eq!(errors_for("stubPKCS10Request", Value::Null), none);
         let garbage = "spec.stubPKCS10Request: Invalid value: must be a valid PKCS#10 CSR";
-        assert_eq!(refusal("stubPKCS10Request", json!(STANDARD.encode("garbage"))), garbage);
-        let plain = "spec.unverifiedUserAnnotations: Invalid value: \"a\": must be a domain-prefixed key (such as \"acme.io/foo\")";
-        assert_eq!(refusal("unverifiedUserAnnotations", json!({"A": "b"})), plain);
+        assert_eq!(errors_for("stubPKCS10Request", json!(STANDARD.encode("garbage"))), garbage);
+        let unprefixed = "spec.unverifiedUserAnnotations: Invalid value: \"a\": must be a domain-prefixed key (such as \"acme.io/foo\")";
+        assert_eq!(errors_for("unverifiedUserAnnotations", json!({"A": "b"})), unprefixed);
     }
 
     /// A status that issues a certificate for the key, valid for `lifetime` from a minute ago.
@@ -158,30 +158,30 @@ mod tests {
     fn the_status_must_match_the_request_and_is_final() {
         let (key, hour) = (KeyPair::generate().unwrap(), SignedDuration::from_hours(1));
         let pending = request(&key);
-        let refusal = |old: &Value, status: Value| {
+        let errors_for = |old: &Value, status: Value| {
             let mut new = old.clone();
             new["status"] = status;
-            text(&validate_status(&new, old, &context()))
+            join_errors(&validate_status(&new, old, &context()))
         };
         let good = issued(&key, hour);
-        assert_eq!(refusal(&pending, good.clone()), "");
-        let other = refusal(&pending, issued(&KeyPair::generate().unwrap(), hour));
+        assert_eq!(errors_for(&pending, good.clone()), "");
+        let other = errors_for(&pending, issued(&KeyPair::generate().unwrap(), hour));
         assert!(other.ends_with("leaf certificate was not issued to the requested public key"), "{other}");
         let short = "status.certificateChain: Invalid value: 59m0s: leaf certificate lifetime must be >= 1 hour";
-        assert_eq!(refusal(&pending, issued(&key, SignedDuration::from_mins(59))), short);
+        assert_eq!(errors_for(&pending, issued(&key, SignedDuration::from_mins(59))), short);
         let mut late = good.clone();
         late["beginRefreshAt"] = late["notAfter"].clone();
-        let late = refusal(&pending, late);
+        let late = errors_for(&pending, late);
         assert!(late.ends_with("must be at least 10 minutes before status.notAfter"), "{late}");
         let mut denied = good.clone();
         denied["conditions"][0]["type"] = json!("Denied");
-        let why = "status: Invalid value: non-condition status fields must be empty when denying or failing the PodCertificateRequest";
-        assert_eq!(refusal(&pending, denied), why);
+        let expected = "status: Invalid value: non-condition status fields must be empty when denying or failing the PodCertificateRequest";
+        assert_eq!(errors_for(&pending, denied), expected);
 
         let mut done = pending.clone();
         done["status"] = good.clone();
-        assert_eq!(refusal(&done, good.clone()), "");
-        let last = "status: Invalid value: immutable after PodCertificateRequest is issued, denied, or failed";
-        assert_eq!(refusal(&done, json!({"conditions": good["conditions"]})), last);
+        assert_eq!(errors_for(&done, good.clone()), "");
+        let immutable = "status: Invalid value: immutable after PodCertificateRequest is issued, denied, or failed";
+        assert_eq!(errors_for(&done, json!({"conditions": good["conditions"]})), immutable);
     }
 }

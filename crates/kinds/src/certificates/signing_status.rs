@@ -8,30 +8,33 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::{conditions, pem, time, tree};
 use x509_parser::prelude::{FromDer as _, X509Certificate};
 
-use super::pod_certificate_spec::decoded;
+use super::pod_certificate_spec::decode_base64;
 use crate::check::Node;
 use crate::hooks::Context;
 use crate::strategy::Strategy;
 
 const CONDITIONS: &[&str] = &["status", "conditions"];
-const VERDICTS: [&str; 2] = ["Approved", "Denied"];
+const APPROVAL_CONDITIONS: [&str; 2] = ["Approved", "Denied"];
 
 /// The strategy for approvers (upstream's `csrApprovalStrategy`).
 pub(super) fn approval() -> Strategy {
-    Strategy::checked(validate_approval).resets(&["spec"]).resets(&["status", "certificate"]).prepared_by(fill_times)
+    Strategy::checked(validate_approval)
+        .resets(&["spec"])
+        .resets(&["status", "certificate"])
+        .with_prepare(populate_timestamps)
 }
 
 /// The strategy for signers (upstream's `csrStatusStrategy`).
 pub(super) fn status() -> Strategy {
-    Strategy::checked(validate_status).never_owns(CONDITIONS).prepared_by(|new, old, ctx| {
-        keep_verdict(new, old);
-        fill_times(new, old, ctx);
+    Strategy::checked(validate_status).never_owns(CONDITIONS).with_prepare(|new, old, ctx| {
+        preserve_approval(new, old);
+        populate_timestamps(new, old, ctx);
     })
 }
 
 /// The PEM blocks in a field of bytes.
 pub(super) fn pem_blocks(bytes: &Node<'_>) -> Vec<pem::Block> {
-    pem::blocks(&String::from_utf8_lossy(&decoded(bytes)))
+    pem::blocks(&String::from_utf8_lossy(&decode_base64(bytes)))
 }
 
 fn conditions_mut(request: &mut Value) -> impl Iterator<Item = &mut Value> {
@@ -43,21 +46,21 @@ fn count(request: &Value, ty: &str) -> usize {
 }
 
 /// A modified approval condition is reset. An added or removed one is left for validation to reject.
-fn keep_verdict(new: &mut Value, old: &Value) {
-    for ty in VERDICTS {
-        let verdict = conditions_mut(new).find(|condition| condition["type"] == ty);
-        if let (Some(verdict), Some(before)) = (verdict, conditions::find(old, ty)) {
-            verdict.clone_from(before);
+fn preserve_approval(new: &mut Value, old: &Value) {
+    for ty in APPROVAL_CONDITIONS {
+        let approval = conditions_mut(new).find(|condition| condition["type"] == ty);
+        if let (Some(approval), Some(previous)) = (approval, conditions::find(old, ty)) {
+            approval.clone_from(previous);
         }
     }
 }
 
-fn fill_times(new: &mut Value, old: &Value, ctx: &Context<'_>) {
+fn populate_timestamps(new: &mut Value, old: &Value, ctx: &Context<'_>) {
     let now = time::format(ctx.now);
     for condition in conditions_mut(new) {
-        let before = conditions::find(old, tree::text(condition, &["type"]));
-        let unchanged = before.filter(|before| before["status"] == condition["status"]);
-        let since = unchanged.and_then(|before| before["lastTransitionTime"].as_str()).unwrap_or(&now);
+        let previous = conditions::find(old, tree::text(condition, &["type"]));
+        let unchanged = previous.filter(|previous| previous["status"] == condition["status"]);
+        let since = unchanged.and_then(|previous| previous["lastTransitionTime"].as_str()).unwrap_or(&now);
         for (key, time) in [("lastUpdateTime", now.as_str()), ("lastTransitionTime", since)] {
             if condition[key].is_null() {
                 tree::set(condition, &[key], time);
@@ -67,30 +70,30 @@ fn fill_times(new: &mut Value, old: &Value, ctx: &Context<'_>) {
 }
 
 fn validate_approval(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     validate_conditions(&status, errors);
     for ty in ["Approved", "Denied", "Failed"].into_iter().filter(|ty| count(new, ty) < count(old, ty)) {
-        let why = format!("updates may not remove a condition of type {ty:?}");
-        errors.push(field::forbidden(&status.path.child("conditions"), why));
+        let detail = format!("updates may not remove a condition of type {ty:?}");
+        errors.push(field::forbidden(&status.path.child("conditions"), detail));
     }
 }
 
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate_approval(new, old, errors);
-    let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
-    for ty in VERDICTS.into_iter().filter(|ty| count(new, ty) > count(old, ty)) {
-        is.forbidden("conditions", &format!("updates may not add a condition of type {ty:?}"), errors);
+    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    for ty in APPROVAL_CONDITIONS.into_iter().filter(|ty| count(new, ty) > count(old, ty)) {
+        status.forbidden("conditions", &format!("updates may not add a condition of type {ty:?}"), errors);
     }
-    let certificate = is.get("certificate");
-    if certificate.text() == was.str("certificate") {
+    let certificate = status.get("certificate");
+    if certificate.text() == old_status.str("certificate") {
         return;
     }
     if !certificate.text().is_empty()
-        && let Err(why) = parse_chain(&pem_blocks(&certificate))
+        && let Err(detail) = parse_chain(&pem_blocks(&certificate))
     {
-        errors.push(field::invalid(&certificate.path, "<certificate data>", why));
+        errors.push(field::invalid(&certificate.path, "<certificate data>", detail));
     }
-    if !was.is_empty("certificate") {
+    if !old_status.is_empty("certificate") {
         errors.push(field::forbidden(&certificate.path, "updates may not modify existing certificate content"));
     }
 }
@@ -133,8 +136,8 @@ fn validate_conditions(status: &Node<'_>, errors: &mut ErrorList) {
             _ => "",
         };
         if !opposite.is_empty() && seen.contains(&opposite) {
-            let why = "Approved and Denied conditions are mutually exclusive";
-            errors.push(field::invalid(&status.path.child("conditions"), ty, why));
+            let detail = "Approved and Denied conditions are mutually exclusive";
+            errors.push(field::invalid(&status.path.child("conditions"), ty, detail));
         }
         if seen.contains(&ty) {
             errors.push(field::duplicate(&condition.path.child("type"), ty));

@@ -11,7 +11,7 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("coordination.k8s.io", "v1", "Lease", "leases")
-        .free_finalizers()
+        .allow_any_finalizer()
         .conditional_update()
         .create_on_update()
         .table(TABLE)
@@ -28,12 +28,12 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     if spec.opt_int("leaseDurationSeconds").is_some_and(|n| n <= 0) {
         spec.invalid("leaseDurationSeconds", "must be greater than 0", errors);
     }
     spec.nonnegative("leaseTransitions", errors);
-    if let Some(strategy) = spec.given("strategy") {
+    if let Some(strategy) = spec.get_opt("strategy") {
         let (text, at) = (strategy.text(), strategy.path.child("strategy"));
         if text.contains('/') {
             errors.extend(names::is_qualified_name(text).into_iter().map(|m| field::invalid(&at, text, m)));

@@ -6,8 +6,8 @@ use trireme_machinery::path::Path;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::{meta, names};
 
-use crate::check::{IMMUTABLE, Node, alike, immutable};
-use crate::internal::difference;
+use crate::check::{IMMUTABLE, Node, immutable, semantic_eq};
+use crate::internal::unified_diff;
 use crate::strategy::reset;
 
 /// The legacy annotation for the storage class, which predates the field.
@@ -23,56 +23,57 @@ const RESIZE_STATES: [&str; 5] = [
 
 /// A claim's volume and class can be set only once. While it is bound, its size and attributes class may change.
 pub(super) fn spec(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (is, was, status) = (Node::of(new, "spec"), Node::of(old, "spec"), Node::of(old, "status"));
-    let (mut after, mut before) = (is.value.clone(), was.value.clone());
-    if was.is_empty("volumeName") {
-        reset(&mut before, is.value, &["volumeName"]);
+    let (spec, old_spec, status) = (Node::field(new, "spec"), Node::field(old, "spec"), Node::field(old, "status"));
+    let (mut after, mut before) = (spec.value.clone(), old_spec.value.clone());
+    if old_spec.is_empty("volumeName") {
+        reset(&mut before, spec.value, &["volumeName"]);
     }
     let [annotation, old_annotation] = [new, old].map(|claim| meta::annotation(claim, CLASS_ANNOTATION));
-    let gets_class = !was.has("storageClassName")
-        && is.has("storageClassName")
-        && old_annotation.is_none_or(|class| class == is.str("storageClassName"));
-    if gets_class {
-        reset(&mut after, was.value, &["storageClassName"]);
+    let sets_class = !old_spec.has("storageClassName")
+        && spec.has("storageClassName")
+        && old_annotation.is_none_or(|class| class == spec.str("storageClassName"));
+    if sets_class {
+        reset(&mut after, old_spec.value, &["storageClassName"]);
     }
-    let moves_to_field = gets_class && annotation.is_none();
+    let moves_to_field = sets_class && annotation.is_none();
     if !moves_to_field && annotation.unwrap_or_default() != old_annotation.unwrap_or_default() {
         let at = Path::new("metadata").child("annotations").child(CLASS_ANNOTATION);
         errors.push(field::invalid(&at, annotation.unwrap_or_default(), IMMUTABLE));
     }
-    let [request, old_request] = [&is, &was].map(|spec| spec.get("resources").get("requests").get("storage"));
+    let [request, old_request] = [&spec, &old_spec].map(|spec| spec.get("resources").get("requests").get("storage"));
     let size = |amount: &Node<'_>| amount.quantity().unwrap_or_else(Quantity::zero);
     let is_bound = status.str("phase") == "Bound";
     // The same size may be written in other units.
     if is_bound || size(&request) == size(&old_request) {
-        reset(&mut after, was.value, &["resources", "requests", "storage"]);
+        reset(&mut after, old_spec.value, &["resources", "requests", "storage"]);
     }
     if is_bound {
-        reset(&mut after, was.value, &[ATTRIBUTES_CLASS]);
+        reset(&mut after, old_spec.value, &[ATTRIBUTES_CLASS]);
     }
-    if !alike(&after, &before) {
-        let why =
+    if !semantic_eq(&after, &before) {
+        let detail =
             "spec is immutable after creation except resources.requests and volumeAttributesClassName for bound claims";
-        let diff = difference("core.v1.PersistentVolumeClaimSpec", &before, &after);
-        errors.push(field::forbidden(&is.path, format!("{why}\n{diff}")));
+        let diff = unified_diff("core.v1.PersistentVolumeClaimSpec", &before, &after);
+        errors.push(field::forbidden(&spec.path, format!("{detail}\n{diff}")));
     }
     // A request may be lowered after an excessive expansion, as long as it still exceeds the capacity.
     if size(&request) < size(&old_request) && size(&request) <= size(&status.get("capacity").get("storage")) {
         errors.push(field::forbidden(&request.path, "field can not be less than status.capacity"));
     }
     // Upstream reports this field without its parent.
-    immutable(&Node::root(is.value), &was, "volumeMode", errors);
-    let is_cleared = is.is_empty(ATTRIBUTES_CLASS) && is.value[ATTRIBUTES_CLASS] != was.value[ATTRIBUTES_CLASS];
+    immutable(&Node::root(spec.value), &old_spec, "volumeMode", errors);
+    let is_cleared =
+        spec.is_empty(ATTRIBUTES_CLASS) && spec.value[ATTRIBUTES_CLASS] != old_spec.value[ATTRIBUTES_CLASS];
     if is_cleared && status.has("currentVolumeAttributesClassName") {
-        let to = if is.has(ATTRIBUTES_CLASS) { "empty string" } else { "nil" };
-        let why = format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil");
-        errors.push(field::forbidden(&is.path.child(ATTRIBUTES_CLASS), why));
+        let to = if spec.has(ATTRIBUTES_CLASS) { "empty string" } else { "nil" };
+        let detail = format!("update to {to} is forbidden when status.currentVolumeAttributesClassName is not nil");
+        errors.push(field::forbidden(&spec.path.child(ATTRIBUTES_CLASS), detail));
     }
 }
 
 /// Validates a status update.
 pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     for (_, amount) in status.entries("capacity") {
         nonnegative(&amount, errors);
     }
@@ -84,11 +85,11 @@ pub(super) fn status(new: &Value, _: &Value, errors: &mut ErrorList) {
         }
     }
     for (resource, amount) in status.entries("allocatedResources") {
-        let wrong = resource_name(resource, &status.path.child("allocatedResources"));
-        if wrong.is_empty() {
+        let name_errors = resource_name(resource, &status.path.child("allocatedResources"));
+        if name_errors.is_empty() {
             nonnegative(&amount, errors);
         }
-        errors.extend(wrong);
+        errors.extend(name_errors);
     }
 }
 
@@ -101,9 +102,9 @@ pub(super) fn nonnegative(amount: &Node<'_>, errors: &mut ErrorList) {
 
 /// `storage` is the only native resource that a claim may name.
 fn resource_name(resource: &str, at: &Path) -> ErrorList {
-    let wrong = names::is_qualified_name(resource);
-    if wrong.is_empty() && super::pod_spec::is_native_resource(resource) && resource != "storage" {
+    let name_errors = names::is_qualified_name(resource);
+    if name_errors.is_empty() && super::pod_spec::is_native_resource(resource) && resource != "storage" {
         return vec![field::not_supported(at, resource, ["storage"])];
     }
-    wrong.into_iter().map(|why| field::invalid(at, resource, why)).collect()
+    name_errors.into_iter().map(|detail| field::invalid(at, resource, detail)).collect()
 }

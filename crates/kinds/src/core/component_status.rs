@@ -4,15 +4,15 @@ use serde_json::Value;
 
 use crate::cells;
 use crate::definition::Definition;
-use crate::table::{NAME, TableColumn, column, words};
+use crate::table::{NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ComponentStatus", "componentstatuses")
-        .cluster()
-        .short(&["cs"])
+        .cluster_scoped()
+        .short_names(&["cs"])
         .deprecated("v1 ComponentStatus is deprecated in v1.19+")
-        .only(&["get", "list"])
+        .only_verbs(&["get", "list"])
         .not_stored()
         .table(TABLE)
 }
@@ -20,9 +20,9 @@ pub(crate) fn definition() -> Definition {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Status", "string", words("Status of the component conditions"), |o, _| health(o, "status")),
-    column("Message", "string", words("Message of the component conditions"), |o, _| health(o, "message")),
-    column("Error", "string", words("Error of the component conditions"), |o, _| health(o, "error")),
+    column("Status", "string", literal("Status of the component conditions"), |o, _| health(o, "status")),
+    column("Message", "string", literal("Message of the component conditions"), |o, _| health(o, "message")),
+    column("Error", "string", literal("Error of the component conditions"), |o, _| health(o, "error")),
 ];
 
 fn health(component: &Value, key: &str) -> Value {

@@ -12,7 +12,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
-    Definition::new("", "v1", "ConfigMap", "configmaps").short(&["cm"]).hooks(ConfigMap)
+    Definition::new("", "v1", "ConfigMap", "configmaps").short_names(&["cm"]).hooks(ConfigMap)
 }
 
 #[derive(Debug)]
@@ -40,25 +40,25 @@ impl Hooks for ConfigMap {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("Data", "string", field("core.v1.ConfigMap", "data"), |o, _| {
-        Value::from(keys(o, "data") + keys(o, "binaryData"))
+        Value::from(key_count(o, "data") + key_count(o, "binaryData"))
     }),
     AGE,
 ];
 
-fn keys(map: &Value, field: &str) -> usize {
+fn key_count(map: &Value, field: &str) -> usize {
     cells::at(map, field).as_object().map_or(0, serde_json::Map::len)
 }
 
 fn validate(map: &Value, errors: &mut ErrorList) {
     let root = Node::root(map);
     let (text, binary) = (root.entries("data"), root.entries("binaryData"));
-    let mut size = super::data::keys(&text, str::len, errors);
+    let mut size = super::data::validate_keys(&text, str::len, errors);
     for (key, node) in &text {
         if map["binaryData"].get(key).is_some() {
             errors.push(field::invalid(&node.path, *key, "duplicate of key present in binaryData"));
         }
     }
-    size += super::data::keys(&binary, super::data::decoded_length, errors);
+    size += super::data::validate_keys(&binary, super::data::decoded_length, errors);
     // Upstream's path for an empty field name.
     super::data::within_limit(size, &Path::new("[]"), errors);
 }

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, absent, empty, ensure, fill_from, items, object, text};
+use crate::defaults::{Object, ensure, fill_from, items, object, set_if_absent, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -19,29 +19,29 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
     ("core.v1.Volume", volume),
     ("core.v1.Probe", probe),
     ("core.v1.HTTPGetAction", http_get),
-    ("core.v1.GRPCAction", |o| absent(o, "service", "")),
-    ("core.v1.AzureDiskVolumeSource", |o| absent(o, "readOnly", false)),
-    ("core.v1.FileKeySelector", |o| absent(o, "optional", false)),
+    ("core.v1.GRPCAction", |o| set_if_absent(o, "service", "")),
+    ("core.v1.AzureDiskVolumeSource", |o| set_if_absent(o, "readOnly", false)),
+    ("core.v1.FileKeySelector", |o| set_if_absent(o, "optional", false)),
     ("core.v1.SecretVolumeSource", file_mode),
     ("core.v1.ConfigMapVolumeSource", file_mode),
     ("core.v1.DownwardAPIVolumeSource", file_mode),
     ("core.v1.ProjectedVolumeSource", file_mode),
-    ("core.v1.ServiceAccountTokenProjection", |o| absent(o, "expirationSeconds", 3600)),
-    ("core.v1.ObjectFieldSelector", |o| empty(o, "apiVersion", "v1")),
-    ("core.v1.HostPathVolumeSource", |o| absent(o, "type", "")),
-    ("core.v1.PersistentVolumeClaimSpec", |o| absent(o, "volumeMode", "Filesystem")),
+    ("core.v1.ServiceAccountTokenProjection", |o| set_if_absent(o, "expirationSeconds", 3600)),
+    ("core.v1.ObjectFieldSelector", |o| set_if_empty(o, "apiVersion", "v1")),
+    ("core.v1.HostPathVolumeSource", |o| set_if_absent(o, "type", "")),
+    ("core.v1.PersistentVolumeClaimSpec", |o| set_if_absent(o, "volumeMode", "Filesystem")),
     ("core.v1.PersistentVolumeClaimStatus", |_| {}),
     ("core.v1.NodeStatus", node_status),
-    ("core.v1.NamespaceStatus", |o| empty(o, "phase", "Active")),
+    ("core.v1.NamespaceStatus", |o| set_if_empty(o, "phase", "Active")),
     ("core.v1.Namespace", namespace),
     ("core.v1.Service", super::service::defaults),
-    ("core.v1.Secret", |o| empty(o, "type", "Opaque")),
-    ("core.v1.EndpointPort", |o| empty(o, "protocol", "TCP")),
+    ("core.v1.Secret", |o| set_if_empty(o, "type", "Opaque")),
+    ("core.v1.EndpointPort", |o| set_if_empty(o, "protocol", "TCP")),
     ("core.v1.PersistentVolume", persistent_volume),
     ("core.v1.PersistentVolumeClaim", persistent_volume_claim),
     ("core.v1.ReplicationController", replication_controller),
     ("core.v1.LimitRangeItem", limit_range_item),
-    ("core.v1.PodLogOptions", |o| absent(o, "stream", "All")),
+    ("core.v1.PodLogOptions", |o| set_if_absent(o, "stream", "All")),
     ("v1.ResourceList", resource_list),
 ];
 
@@ -50,7 +50,7 @@ fn pod(pod: &mut Object) {
     if spec.get("terminationGracePeriodSeconds").and_then(Value::as_i64).is_some_and(|s| s < 0) {
         spec.insert("terminationGracePeriodSeconds".to_owned(), 1.into());
     }
-    absent(spec, "enableServiceLinks", true);
+    set_if_absent(spec, "enableServiceLinks", true);
     let host_network = spec.get("hostNetwork") == Some(&Value::Bool(true));
     for list in ["containers", "initContainers"] {
         for container in items(spec, list) {
@@ -58,7 +58,7 @@ fn pod(pod: &mut Object) {
             if host_network {
                 for port in items(container, "ports") {
                     if let Some(number) = port.get("containerPort").cloned() {
-                        empty(port, "hostPort", number);
+                        set_if_empty(port, "hostPort", number);
                     }
                 }
             }
@@ -85,11 +85,11 @@ fn pod_spec(spec: &mut Object) {
         spec.insert("serviceAccountName".to_owned(), account.clone().into());
         spec.insert("serviceAccount".to_owned(), account.into());
     }
-    empty(spec, "dnsPolicy", "ClusterFirst");
-    empty(spec, "restartPolicy", "Always");
-    absent(spec, "securityContext", Object::new());
-    absent(spec, "terminationGracePeriodSeconds", 30);
-    empty(spec, "schedulerName", "default-scheduler");
+    set_if_empty(spec, "dnsPolicy", "ClusterFirst");
+    set_if_empty(spec, "restartPolicy", "Always");
+    set_if_absent(spec, "securityContext", Object::new());
+    set_if_absent(spec, "terminationGracePeriodSeconds", 30);
+    set_if_empty(spec, "schedulerName", "default-scheduler");
 }
 
 fn pod_status(status: &mut Object) {
@@ -108,9 +108,9 @@ fn pod_status(status: &mut Object) {
 
 fn container(container: &mut Object) {
     let policy = pull_policy(text(container, "image"));
-    empty(container, "imagePullPolicy", policy);
-    empty(container, "terminationMessagePath", "/dev/termination-log");
-    empty(container, "terminationMessagePolicy", "File");
+    set_if_empty(container, "imagePullPolicy", policy);
+    set_if_empty(container, "terminationMessagePath", "/dev/termination-log");
+    set_if_empty(container, "terminationMessagePolicy", "File");
 }
 
 /// An image without a tag or with `latest` is always pulled.
@@ -148,24 +148,24 @@ fn volume(volume: &mut Object) {
     }
     if let Some(image) = object(volume, "image") {
         let policy = pull_policy(text(image, "reference"));
-        empty(image, "pullPolicy", policy);
+        set_if_empty(image, "pullPolicy", policy);
     }
 }
 
 fn probe(probe: &mut Object) {
-    empty(probe, "timeoutSeconds", 1);
-    empty(probe, "periodSeconds", 10);
-    empty(probe, "successThreshold", 1);
-    empty(probe, "failureThreshold", 3);
+    set_if_empty(probe, "timeoutSeconds", 1);
+    set_if_empty(probe, "periodSeconds", 10);
+    set_if_empty(probe, "successThreshold", 1);
+    set_if_empty(probe, "failureThreshold", 3);
 }
 
 fn http_get(action: &mut Object) {
-    empty(action, "path", "/");
-    empty(action, "scheme", "HTTP");
+    set_if_empty(action, "path", "/");
+    set_if_empty(action, "scheme", "HTTP");
 }
 
 fn file_mode(source: &mut Object) {
-    absent(source, "defaultMode", 0o644);
+    set_if_absent(source, "defaultMode", 0o644);
 }
 
 fn namespace(namespace: &mut Object) {
@@ -181,23 +181,23 @@ fn namespace(namespace: &mut Object) {
 
 fn node_status(status: &mut Object) {
     if let Some(capacity) = status.get("capacity").cloned() {
-        absent(status, "allocatable", capacity);
+        set_if_absent(status, "allocatable", capacity);
     }
 }
 
 fn persistent_volume(volume: &mut Object) {
     if let Some(status) = ensure(volume, "status") {
-        empty(status, "phase", "Pending");
+        set_if_empty(status, "phase", "Pending");
     }
     if let Some(spec) = ensure(volume, "spec") {
-        empty(spec, "persistentVolumeReclaimPolicy", "Retain");
-        absent(spec, "volumeMode", "Filesystem");
+        set_if_empty(spec, "persistentVolumeReclaimPolicy", "Retain");
+        set_if_absent(spec, "volumeMode", "Filesystem");
     }
 }
 
 fn persistent_volume_claim(claim: &mut Object) {
     if let Some(status) = ensure(claim, "status") {
-        empty(status, "phase", "Pending");
+        set_if_empty(status, "phase", "Pending");
     }
 }
 
@@ -205,10 +205,10 @@ fn replication_controller(controller: &mut Object) {
     let labels = controller.get("spec").and_then(|s| s["template"]["metadata"]["labels"].as_object()).cloned();
     let Some(labels) = labels.filter(|l| !l.is_empty()) else { return };
     if let Some(spec) = object(controller, "spec") {
-        empty(spec, "selector", labels.clone());
+        set_if_empty(spec, "selector", labels.clone());
     }
     if let Some(metadata) = object(controller, "metadata") {
-        empty(metadata, "labels", labels);
+        set_if_empty(metadata, "labels", labels);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Endpoints", "endpoints")
-        .short(&["ep"])
+        .short_names(&["ep"])
         .deprecated("v1 Endpoints is deprecated in v1.33+; use discovery.k8s.io/v1 EndpointSlice")
         .stored_at("services/endpoints")
         .create_on_update()
@@ -28,21 +28,21 @@ static TABLE: &[TableColumn] =
     &[NAME, column("Endpoints", "string", field("core.v1.Endpoints", "subsets"), |o, _| endpoints(o).into()), AGE];
 
 fn endpoints(endpoints: &Value) -> String {
-    let mut all = Vec::new();
+    let mut entries = Vec::new();
     for subset in cells::list(endpoints, "subsets") {
         let addresses = cells::list(subset, "addresses");
         let ports = cells::list(subset, "ports");
         if ports.is_empty() {
-            all.extend(addresses.iter().map(|a| cells::str(a, "ip").to_owned()));
+            entries.extend(addresses.iter().map(|a| cells::str(a, "ip").to_owned()));
         }
         for port in ports {
-            all.extend(addresses.iter().map(|a| match cells::str(a, "ip") {
+            entries.extend(addresses.iter().map(|a| match cells::str(a, "ip") {
                 ip if ip.contains(':') => format!("[{ip}]:{}", cells::int(port, "port")),
                 ip => format!("{ip}:{}", cells::int(port, "port")),
             }));
         }
     }
-    cells::first(&all, 3, if cells::list(endpoints, "subsets").is_empty() { "<none>" } else { "" })
+    cells::truncated_list(&entries, 3, if cells::list(endpoints, "subsets").is_empty() { "<none>" } else { "" })
 }
 
 fn validate(endpoints: &Value, errors: &mut ErrorList) {
@@ -54,10 +54,10 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
             let at = address.path.child("ip");
             errors.extend(ip::address(&at, address.str("ip")));
             if !address.is_empty("hostname") {
-                address.named("hostname", names::is_dns1123_label, errors);
+                address.check_name("hostname", names::is_dns1123_label, errors);
             }
             if address.has("nodeName") {
-                address.named("nodeName", names::is_dns1123_subdomain, errors);
+                address.check_name("nodeName", names::is_dns1123_subdomain, errors);
             }
             super::service_validate::endpoint_ip(address.str("ip"), &at, errors);
         }
@@ -67,12 +67,12 @@ fn validate(endpoints: &Value, errors: &mut ErrorList) {
                 port.required("name", errors);
             }
             if !port.is_empty("name") {
-                port.named("name", names::is_dns1123_label, errors);
+                port.check_name("name", names::is_dns1123_label, errors);
             }
             port.port_number("port", errors);
             port.required_one_of("protocol", &["SCTP", "TCP", "UDP"], errors);
             if port.has("appProtocol") {
-                port.named("appProtocol", names::is_qualified_name, errors);
+                port.check_name("appProtocol", names::is_qualified_name, errors);
             }
         }
     }

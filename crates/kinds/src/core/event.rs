@@ -13,10 +13,10 @@ use crate::table::{TableColumn, column, field, wide};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Event", "events")
-        .not_collected()
-        .free_finalizers()
-        .names(NameRule::PathSegment)
-        .short(&["ev"])
+        .not_garbage_collected()
+        .allow_any_finalizer()
+        .name_rule(NameRule::PathSegment)
+        .short_names(&["ev"])
         .create_on_update()
         .hooks(Event)
 }
@@ -78,12 +78,12 @@ pub(crate) static TABLE: &[TableColumn] = &[
     wide("Name", "string", field("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "name"), |o, _| {
         cells::text(o, "metadata.name")
     })
-    .formatted("name"),
+    .with_format("name"),
 ];
 
-/// When an event was first seen; `old` is the field that old recorders fill.
-pub(crate) fn first_seen(event: &Value, now: Timestamp, old: &str) -> String {
-    match cells::at(event, old) {
+/// When an event was first seen; `legacy_field` is the field that old recorders fill.
+pub(crate) fn first_seen(event: &Value, now: Timestamp, legacy_field: &str) -> String {
+    match cells::at(event, legacy_field) {
         Value::Null => cells::since(cells::at(event, "eventTime"), now),
         time => cells::since(time, now),
     }
@@ -98,10 +98,10 @@ fn last_seen(event: &Value, now: Timestamp) -> String {
 }
 
 /// How often an event happened.
-pub(crate) fn count(event: &Value, old: &str) -> i64 {
+pub(crate) fn count(event: &Value, legacy_field: &str) -> i64 {
     match cells::at(event, "series.count").as_i64() {
         Some(count) => count,
-        None => cells::int(event, old).max(1),
+        None => cells::int(event, legacy_field).max(1),
     }
 }
 
@@ -113,14 +113,16 @@ pub(crate) fn object(event: &Value, field: &str) -> String {
 }
 
 /// The component that reported an event.
-pub(crate) fn source(event: &Value, old: &str) -> String {
-    let first = |a: &str, b: &str| {
+pub(crate) fn source(event: &Value, legacy_field: &str) -> String {
+    let first_non_empty = |a: &str, b: &str| {
         let a = cells::str(event, a);
         if a.is_empty() { cells::str(event, b).to_owned() } else { a.to_owned() }
     };
-    let component =
-        first(&format!("{old}.component"), if old == "source" { "reportingComponent" } else { "reportingController" });
-    match first(&format!("{old}.host"), "reportingInstance") {
+    let component = first_non_empty(
+        &format!("{legacy_field}.component"),
+        if legacy_field == "source" { "reportingComponent" } else { "reportingController" },
+    );
+    match first_non_empty(&format!("{legacy_field}.host"), "reportingInstance") {
         instance if instance.is_empty() => component,
         instance => format!("{component}, {instance}"),
     }

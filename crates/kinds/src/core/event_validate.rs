@@ -7,10 +7,10 @@ use trireme_machinery::meta;
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{IMMUTABLE, Node, immutable, in_order};
+use crate::check::{IMMUTABLE, Node, go_json_object, immutable};
 
-const MAX_FIELD: usize = 128;
-const MAX_MESSAGE: usize = 1024;
+const MAX_FIELD_BYTES: usize = 128;
+const MAX_MESSAGE_BYTES: usize = 1024;
 
 /// Validates an event of the core group.
 pub(crate) fn legacy(event: &Value) -> ErrorList {
@@ -20,67 +20,73 @@ pub(crate) fn legacy(event: &Value) -> ErrorList {
 }
 
 /// Validates a new event of the newer group, given with the core group's fields.
-pub(crate) fn current(event: &Value) -> ErrorList {
+pub(crate) fn events_v1(event: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     let root = Node::root(event);
     common(event, "reportingController", &mut errors);
     series(&root, &mut errors);
-    root.required_one_given("eventTime", &mut errors);
+    root.required_non_null("eventTime", &mut errors);
     let ty = root.str("type");
     if !matches!(ty, "Normal" | "Warning") {
         errors.push(field::invalid(&Path::new("type"), "", format!("has invalid value: {ty}")));
     }
-    let mut unset = |key: &str, is: bool| {
-        if !is {
+    let mut require_unset = |key: &str, is_unset: bool| {
+        if !is_unset {
             errors.push(field::invalid(&Path::new(key), "", "needs to be unset"));
         }
     };
-    unset("firstTimestamp", !root.has("firstTimestamp"));
-    unset("lastTimestamp", !root.has("lastTimestamp"));
-    unset("count", root.int("count") == 0);
+    require_unset("firstTimestamp", !root.has("firstTimestamp"));
+    require_unset("lastTimestamp", !root.has("lastTimestamp"));
+    require_unset("count", root.int("count") == 0);
     let source = root.get("source");
-    unset("source", source.is_empty("component") && source.is_empty("host"));
+    require_unset("source", source.is_empty("component") && source.is_empty("host"));
     errors
 }
 
 /// Validates an update in the newer group, where only the series may change.
-pub(crate) fn current_update(new: &Value, old: &Value) -> ErrorList {
+pub(crate) fn events_v1_update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     common(new, "reportingController", &mut errors);
-    let (is, was) = (Node::root(new), Node::root(old));
-    if is.get("series").value != was.get("series").value {
-        series(&is, &mut errors);
+    let (event, old_event) = (Node::root(new), Node::root(old));
+    if event.get("series").value != old_event.get("series").value {
+        series(&event, &mut errors);
     }
-    once(&is, &was, "involvedObject", reference, &mut errors);
+    immutable_formatted(&event, &old_event, "involvedObject", format_reference, &mut errors);
     for key in ["reason", "message"] {
-        immutable(&is, &was, key, &mut errors);
+        immutable(&event, &old_event, key, &mut errors);
     }
-    once(&is, &was, "source", source, &mut errors);
+    immutable_formatted(&event, &old_event, "source", source, &mut errors);
     for key in ["firstTimestamp", "lastTimestamp", "count", "type", "eventTime", "action"] {
-        immutable(&is, &was, key, &mut errors);
+        immutable(&event, &old_event, key, &mut errors);
     }
-    once(&is, &was, "related", reference, &mut errors);
-    if is.str("reportingComponent") != was.str("reportingComponent") {
-        errors.push(field::invalid(&Path::new("reportingController"), is.str("reportingComponent"), IMMUTABLE));
+    immutable_formatted(&event, &old_event, "related", format_reference, &mut errors);
+    if event.str("reportingComponent") != old_event.str("reportingComponent") {
+        errors.push(field::invalid(&Path::new("reportingController"), event.str("reportingComponent"), IMMUTABLE));
     }
-    immutable(&is, &was, "reportingInstance", &mut errors);
+    immutable(&event, &old_event, "reportingInstance", &mut errors);
     errors
 }
 
 /// The field must be unchanged. It is shown as Kubernetes' internal type prints it.
-fn once(is: &Node<'_>, was: &Node<'_>, key: &str, shown: fn(&Node<'_>) -> String, errors: &mut ErrorList) {
-    let (is, was) = (is.get(key), was.get(key));
-    if is.value != was.value {
-        errors.push(field::invalid(&is.path, is.value, IMMUTABLE).showing(shown(&is)));
+fn immutable_formatted(
+    new: &Node<'_>,
+    old: &Node<'_>,
+    key: &str,
+    format: fn(&Node<'_>) -> String,
+    errors: &mut ErrorList,
+) {
+    let (new, old) = (new.get(key), old.get(key));
+    if new.value != old.value {
+        errors.push(field::invalid(&new.path, new.value, IMMUTABLE).with_formatted_value(format(&new)));
     }
 }
 
-fn reference(to: &Node<'_>) -> String {
-    if to.value.is_null() {
+fn format_reference(reference: &Node<'_>) -> String {
+    if reference.value.is_null() {
         return "null".to_owned();
     }
-    let text = |key: &str| go::json(&to.str(key).into());
-    in_order([
+    let text = |key: &str| go::json(&reference.str(key).into());
+    go_json_object([
         ("Kind", text("kind")),
         ("Namespace", text("namespace")),
         ("Name", text("name")),
@@ -93,31 +99,35 @@ fn reference(to: &Node<'_>) -> String {
 
 fn source(source: &Node<'_>) -> String {
     let text = |key: &str| go::json(&source.str(key).into());
-    in_order([("Component", text("component")), ("Host", text("host"))])
+    go_json_object([("Component", text("component")), ("Host", text("host"))])
 }
 
 fn series(root: &Node<'_>, errors: &mut ErrorList) {
-    let Some(series) = root.given("series") else { return };
+    let Some(series) = root.get_opt("series") else { return };
     if series.int("count") < 2 {
         errors.push(field::invalid(&series.path.child("count"), "", "should be at least 2"));
     }
-    series.required_one_given("lastObservedTime", errors);
+    series.required_non_null("lastObservedTime", errors);
 }
 
 /// The checks for every event. One with an event time must name its reporter. `controller` is the name of that field.
 fn common(event: &Value, controller: &str, errors: &mut ErrorList) {
     let root = Node::root(event);
-    let (about, own) = (root.get("involvedObject"), meta::namespace(event));
-    let namespace = about.str("namespace");
-    let timed = root.has("eventTime");
+    let (involved, event_namespace) = (root.get("involvedObject"), meta::namespace(event));
+    let namespace = involved.str("namespace");
+    let has_event_time = root.has("eventTime");
     let namespace_mismatch = match namespace {
-        "" => !(own.is_empty() || own == "default" || timed && own == "kube-system"),
-        other => !timed && other != own,
+        "" => {
+            !(event_namespace.is_empty()
+                || event_namespace == "default"
+                || has_event_time && event_namespace == "kube-system")
+        }
+        other => !has_event_time && other != event_namespace,
     };
     if namespace_mismatch {
-        errors.push(field::invalid(&about.path.child("namespace"), namespace, "does not match event.namespace"));
+        errors.push(field::invalid(&involved.path.child("namespace"), namespace, "does not match event.namespace"));
     }
-    if !timed {
+    if !has_event_time {
         return;
     }
     let (name, at) = (root.str("reportingComponent"), Path::new(controller));
@@ -127,12 +137,12 @@ fn common(event: &Value, controller: &str, errors: &mut ErrorList) {
     errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(&at, name, m)));
     for key in ["reportingInstance", "action", "reason"] {
         root.required(key, errors);
-        too_long(&root, key, MAX_FIELD, errors);
+        check_length(&root, key, MAX_FIELD_BYTES, errors);
     }
-    too_long(&root, "message", MAX_MESSAGE, errors);
+    check_length(&root, "message", MAX_MESSAGE_BYTES, errors);
 }
 
-fn too_long(root: &Node<'_>, key: &str, max: usize, errors: &mut ErrorList) {
+fn check_length(root: &Node<'_>, key: &str, max: usize, errors: &mut ErrorList) {
     if root.str(key).len() > max {
         errors.push(field::invalid(&root.path.child(key), "", format!("can have at most {max} characters")));
     }

@@ -15,29 +15,29 @@ pub(super) fn check(certificates: &[u8], keys: &[u8]) -> Result<(), String> {
         certificates.iter().find(|block| block.label == CERTIFICATE).ok_or_else(|| no_certificate(&certificates))?;
     let key = &keys.iter().find(|block| block.label.ends_with(KEY)).ok_or_else(|| no_key(&keys))?.contents;
     let leaf = leaf.parse_x509().map_err(|_| "x509: malformed certificate")?;
-    let carries = |public: &[u8]| !public.is_empty() && key.windows(public.len()).any(|part| part == public);
-    let fits = match leaf.public_key().parsed() {
-        Ok(PublicKey::RSA(public)) => carries(public.modulus),
+    let key_contains = |public: &[u8]| !public.is_empty() && key.windows(public.len()).any(|part| part == public);
+    let is_match = match leaf.public_key().parsed() {
+        Ok(PublicKey::RSA(public)) => key_contains(public.modulus),
         // The private scalar is half as long as the public point, which is optional in the key.
-        Ok(PublicKey::EC(point)) => key.len() < point.data().len() * 3 / 2 || carries(point.data()),
+        Ok(PublicKey::EC(point)) => key.len() < point.data().len() * 3 / 2 || key_contains(point.data()),
         _ => true,
     };
-    if fits { Ok(()) } else { Err("tls: private key does not match public key".to_owned()) }
+    if is_match { Ok(()) } else { Err("tls: private key does not match public key".to_owned()) }
 }
 
 fn no_certificate(blocks: &[Pem]) -> String {
-    let what = match blocks {
+    let missing = match blocks {
         [] => "any PEM data in certificate input",
         [only] if only.label.ends_with(KEY) => {
             "certificate PEM data in certificate input, but did find a private key; PEM inputs may have been switched"
         }
         _ => &format!("{CERTIFICATE:?} PEM block in certificate input {SKIPPED}: [{}]", labels(blocks)),
     };
-    format!("tls: failed to find {what}")
+    format!("tls: failed to find {missing}")
 }
 
 fn no_key(blocks: &[Pem]) -> String {
-    let why = match blocks {
+    let reason = match blocks {
         [] => "failed to find any PEM data in key input",
         [only] if only.label == CERTIFICATE => "found a certificate rather than a key in the PEM for the private key",
         _ => &format!(
@@ -45,7 +45,7 @@ fn no_key(blocks: &[Pem]) -> String {
             labels(blocks)
         ),
     };
-    format!("tls: {why}")
+    format!("tls: {reason}")
 }
 
 fn labels(blocks: &[Pem]) -> String {

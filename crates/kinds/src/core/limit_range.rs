@@ -14,7 +14,7 @@ use trireme_machinery::quantity::Quantity;
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
-    Definition::new("", "v1", "LimitRange", "limitranges").short(&["limits"]).create_on_update().hooks(LimitRange)
+    Definition::new("", "v1", "LimitRange", "limitranges").short_names(&["limits"]).create_on_update().hooks(LimitRange)
 }
 
 #[derive(Debug)]
@@ -36,9 +36,9 @@ impl Hooks for LimitRange {
 
 fn validate(range: &Value, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for limit in Node::of(range, "spec").list("limits") {
+    for limit in Node::field(range, "spec").list("limits") {
         let ty = limit.str("type");
-        limit.named("type", names::is_qualified_name, errors);
+        limit.check_name("type", names::is_qualified_name, errors);
         if names::is_qualified_name(ty).is_empty()
             && !ty.contains('/')
             && !matches!(ty, "Pod" | "Container" | "PersistentVolumeClaim")
@@ -59,11 +59,11 @@ fn validate(range: &Value, errors: &mut ErrorList) {
             }
         }
         if ty == "PersistentVolumeClaim" && !limit.get("min").has("storage") && !limit.get("max").has("storage") {
-            let why = "either minimum or maximum storage value is required, but neither was provided";
-            errors.push(field::required(&limit.path.child("limits"), why));
+            let detail = "either minimum or maximum storage value is required, but neither was provided";
+            errors.push(field::required(&limit.path.child("limits"), detail));
         }
-        order(&limit, errors);
-        ratios(&limit, errors);
+        validate_order(&limit, errors);
+        validate_ratios(&limit, errors);
     }
 }
 
@@ -73,10 +73,10 @@ fn amount(limit: &Node<'_>, key: &str, resource: &str) -> Option<Quantity> {
 }
 
 /// The minimum must not exceed the maximum, and the defaults must lie between them.
-fn order(limit: &Node<'_>, errors: &mut ErrorList) {
+fn validate_order(limit: &Node<'_>, errors: &mut ErrorList) {
     const REQUEST: &str = "defaultRequest";
     // The lower and higher amounts with their names, the field to report, and the value to show.
-    for ((low, low_name), (high, high_name), blamed, shown) in [
+    for ((low, low_name), (high, high_name), error_key, value_key) in [
         (("min", "min"), ("max", "max"), "min", "min"),
         (("min", "min"), (REQUEST, "default request"), REQUEST, REQUEST),
         ((REQUEST, "default request"), ("max", "max"), REQUEST, REQUEST),
@@ -84,19 +84,19 @@ fn order(limit: &Node<'_>, errors: &mut ErrorList) {
         (("min", "min"), ("default", "default"), "default", "min"),
         (("default", "default"), ("max", "max"), "default", "max"),
     ] {
-        for (resource, node) in limit.entries(blamed) {
-            if let [Some(less), Some(more)] = [low, high].map(|key| amount(limit, key, resource))
-                && less > more
+        for (resource, node) in limit.entries(error_key) {
+            if let [Some(lower), Some(upper)] = [low, high].map(|key| amount(limit, key, resource))
+                && lower > upper
             {
-                let why = format!("{low_name} value {less} is greater than {high_name} value {more}");
-                errors.push(field::invalid(&node.path, &limit.value[shown][resource], why));
+                let detail = format!("{low_name} value {lower} is greater than {high_name} value {upper}");
+                errors.push(field::invalid(&node.path, &limit.value[value_key][resource], detail));
             }
         }
     }
 }
 
 /// Validates the maximum limit-to-request ratios.
-fn ratios(limit: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ratios(limit: &Node<'_>, errors: &mut ErrorList) {
     for (resource, node) in limit.entries("maxLimitRequestRatio") {
         let Some(ratio) = node.quantity() else { continue };
         if ratio.as_f64() < 1.0 {
@@ -105,10 +105,10 @@ fn ratios(limit: &Node<'_>, errors: &mut ErrorList) {
         let [Some(min), Some(max)] = ["min", "max"].map(|key| amount(limit, key, resource)) else { continue };
         // In thousandths, so that 300m over 100m is exactly 3.
         let milli = |quantity: &Quantity| (quantity.as_f64() * 1000.0).round();
-        let most = milli(&max) / milli(&min);
-        if milli(&ratio) / 1000.0 > most {
-            let why = format!("ratio {ratio} is greater than max/min = {most:.6}");
-            errors.push(field::invalid(&node.path, node.value, why));
+        let max_ratio = milli(&max) / milli(&min);
+        if milli(&ratio) / 1000.0 > max_ratio {
+            let detail = format!("ratio {ratio} is greater than max/min = {max_ratio:.6}");
+            errors.push(field::invalid(&node.path, node.value, detail));
         }
     }
     for (resource, node) in limit.entries("defaultRequest") {
@@ -116,8 +116,8 @@ fn ratios(limit: &Node<'_>, errors: &mut ErrorList) {
             && default != request
             && !pod_spec::may_overcommit(resource)
         {
-            let why = format!("default value {default} must equal to defaultRequest value {request} in {resource}");
-            errors.push(field::invalid(&node.path, node.value, why));
+            let detail = format!("default value {default} must equal to defaultRequest value {request} in {resource}");
+            errors.push(field::invalid(&node.path, node.value, detail));
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::hooks::{Context, Hooks};
 use crate::metadata;
 use crate::rules::NameRule;
 use crate::strategy::{Strategy, reset};
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_machinery::field::{self, ErrorList};
@@ -17,13 +17,13 @@ use trireme_machinery::{meta, names};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Namespace", "namespaces")
-        .terminates()
-        .cluster()
-        .short(&["ns"])
-        .only(&["create", "delete", "get", "list", "patch", "update", "watch"])
-        .updated_through("finalize", &["update"], Strategy::checked(validate_finalize).resets(&["status"]))
+        .has_terminating_phase()
+        .cluster_scoped()
+        .short_names(&["ns"])
+        .only_verbs(&["create", "delete", "get", "list", "patch", "update", "watch"])
+        .update_subresource("finalize", &["update"], Strategy::checked(validate_finalize).resets(&["status"]))
         .status(Strategy::checked(validate_status))
-        .names(NameRule::Label)
+        .name_rule(NameRule::Label)
         .hooks(Namespace)
 }
 
@@ -68,7 +68,7 @@ impl Hooks for Namespace {
     fn validate(&self, namespace: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         let at = Path::new("spec").child("finalizers");
-        for finalizer in Node::of(namespace, "spec").list("finalizers") {
+        for finalizer in Node::field(namespace, "spec").list("finalizers") {
             errors.extend(metadata::finalizer(finalizer.text(), &at));
         }
         errors
@@ -78,22 +78,22 @@ impl Hooks for Namespace {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Status", "string", words("The status of the namespace"), |o, _| cells::text(o, "status.phase")),
+    column("Status", "string", literal("The status of the namespace"), |o, _| cells::text(o, "status.phase")),
     AGE,
 ];
 
 fn validate_finalize(new: &Value, _: &Value, errors: &mut ErrorList) {
-    for finalizer in Node::of(new, "spec").list("finalizers") {
+    for finalizer in Node::field(new, "spec").list("finalizers") {
         errors.extend(metadata::finalizer(finalizer.text(), &finalizer.path));
     }
 }
 
 /// The phase must reflect exactly whether the namespace is being deleted.
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let (wanted, when) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
+    let (expected, state) = if meta::is_deleting(new) { ("Terminating", "not empty") } else { ("Active", "empty") };
     let phase = cells::str(new, "status.phase");
-    if phase != wanted {
-        let why = format!("may only be '{wanted}' if `deletionTimestamp` is {when}");
-        errors.push(field::invalid(&Path::new("status").child("Phase"), phase, why));
+    if phase != expected {
+        let detail = format!("may only be '{expected}' if `deletionTimestamp` is {state}");
+        errors.push(field::invalid(&Path::new("status").child("Phase"), phase, detail));
     }
 }

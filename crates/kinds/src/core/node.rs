@@ -1,6 +1,6 @@
 //! Node (v1).
 
-use crate::check::{Node, POSITIVE, in_order};
+use crate::check::{Node, POSITIVE, go_json_object};
 use crate::core::node_status;
 use crate::ip;
 use std::collections::BTreeSet;
@@ -16,34 +16,34 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Node", "nodes")
-        .cluster()
-        .short(&["no"])
+        .cluster_scoped()
+        .short_names(&["no"])
         .stored_at("minions")
-        .serves("proxy", "NodeProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status(Strategy::checked(node_status::validate_update).prepared_by(node_status::prepare))
+        .group_subresource("proxy", "NodeProxyOptions", &["create", "delete", "get", "patch", "update"])
+        .status(Strategy::checked(node_status::validate_update).with_prepare(node_status::prepare))
         .created_with_status()
-        .hooks(NodeRules)
+        .hooks(NodeHooks)
 }
 
 #[derive(Debug)]
-struct NodeRules;
+struct NodeHooks;
 
-impl Hooks for NodeRules {
+impl Hooks for NodeHooks {
     fn default(&self, node: &mut Value) {
         // Keep the single CIDR and the list in sync. If they disagree, the single field wins.
         let Some(spec) = node["spec"].as_object_mut() else { return };
         let first = |spec: &Map<String, Value>| spec.get("podCIDRs").and_then(|l| l.get(0)).cloned();
-        match spec.get("podCIDR").filter(|one| *one != "").cloned() {
-            Some(one) if first(spec).as_ref() != Some(&one) => _ = spec.insert("podCIDRs".to_owned(), json!([one])),
+        match spec.get("podCIDR").filter(|cidr| *cidr != "").cloned() {
+            Some(cidr) if first(spec).as_ref() != Some(&cidr) => _ = spec.insert("podCIDRs".to_owned(), json!([cidr])),
             Some(_) => {}
             None => {
-                if let Some(one) = first(spec) {
-                    spec.insert("podCIDR".to_owned(), one);
+                if let Some(cidr) = first(spec) {
+                    spec.insert("podCIDR".to_owned(), cidr);
                 }
             }
         }
@@ -63,7 +63,7 @@ impl Hooks for NodeRules {
 
     fn warnings(&self, node: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let _ = old;
-        let spec = Node::of(node, "spec");
+        let spec = Node::field(node, "spec");
         let mut warnings = Vec::new();
         if spec.has("configSource") {
             warnings.push("spec.configSource: the feature is removed".to_owned());
@@ -83,20 +83,24 @@ impl Hooks for NodeRules {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-        let changed = |key: &str| !was.is_empty(key) && was.get(key).value != is.get(key).value;
+        let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+        let changed = |key: &str| !old_spec.is_empty(key) && old_spec.get(key).value != spec.get(key).value;
         if changed("podCIDRs") {
             errors.push(field::forbidden(
-                &is.path.child("podCIDRs"),
+                &spec.path.child("podCIDRs"),
                 "node updates may not change podCIDR except from \"\" to valid",
             ));
         }
         if changed("providerID") {
-            let how = if is.is_empty("providerID") { "cleared" } else { "modified" };
-            errors.push(field::invalid(&is.path.child("providerID"), &(), format!("field cannot be {how} once set")));
+            let change = if spec.is_empty("providerID") { "cleared" } else { "modified" };
+            errors.push(field::invalid(
+                &spec.path.child("providerID"),
+                &(),
+                format!("field cannot be {change} once set"),
+            ));
         }
-        if is.str("externalID") != was.str("externalID") {
-            errors.push(field::forbidden(&is.path.child("externalID"), "may not be updated"));
+        if spec.str("externalID") != old_spec.str("externalID") {
+            errors.push(field::forbidden(&spec.path.child("externalID"), "may not be updated"));
         }
         errors
     }
@@ -105,8 +109,8 @@ impl Hooks for NodeRules {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Status", "string", words("The status of the node"), |o, _| status(o).into()),
-    column("Roles", "string", words("The roles of the node"), |o, _| roles(o).into()),
+    column("Status", "string", literal("The status of the node"), |o, _| status(o).into()),
+    column("Roles", "string", literal("The roles of the node"), |o, _| roles(o).into()),
     AGE,
     column("Version", "string", field("core.v1.NodeSystemInfo", "kubeletVersion"), |o, _| {
         cells::text(o, "status.nodeInfo.kubeletVersion")
@@ -164,7 +168,7 @@ fn kernel(node: &Value) -> String {
 }
 
 fn validate(node: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(node, "spec");
+    let spec = Node::field(node, "spec");
     taints(&spec, errors);
     node_status::validate(node, errors);
     if let Some(swap) = cells::at(node, "status.nodeInfo.swap.capacity").as_i64().filter(|swap| *swap <= 0) {
@@ -177,8 +181,8 @@ fn validate(node: &Value, errors: &mut ErrorList) {
     if ranges.len() > 1 {
         let families: Vec<bool> = ranges.iter().map(|r| r.text().contains(':')).collect();
         if ranges.len() > 2 || families[0] == families[1] {
-            let why = "may specify no more than one CIDR for each IP family";
-            errors.push(field::invalid(&spec.path.child("podCIDRs"), spec.get("podCIDRs").value, why));
+            let detail = "may specify no more than one CIDR for each IP family";
+            errors.push(field::invalid(&spec.path.child("podCIDRs"), spec.get("podCIDRs").value, detail));
         }
     }
 }
@@ -189,22 +193,22 @@ fn taints(spec: &Node<'_>, errors: &mut ErrorList) {
     // Kubernetes reports taint errors under the metadata path.
     let taints = Node { value: spec.get("taints").value, path: Path::new("metadata").child("taints") };
     for taint in taints.items() {
-        taint.named("key", names::is_qualified_name, errors);
-        let wrong = names::is_label_value(taint.str("value"));
-        if !wrong.is_empty() {
-            errors.push(field::invalid(&taint.path.child("value"), taint.str("value"), wrong.join(";")));
+        taint.check_name("key", names::is_qualified_name, errors);
+        let messages = names::is_label_value(taint.str("value"));
+        if !messages.is_empty() {
+            errors.push(field::invalid(&taint.path.child("value"), taint.str("value"), messages.join(";")));
         }
         taint.required_one_of("effect", &["NoSchedule", "PreferNoSchedule", "NoExecute"], errors);
         let identity = (taint.str("key"), taint.str("effect"));
         if seen.contains(&identity) {
             let json = |key: &str| go::json(&taint.str(key).into());
-            let shown = in_order([
+            let formatted = go_json_object([
                 ("Key", json("key")),
                 ("Value", json("value")),
                 ("Effect", json("effect")),
                 ("TimeAdded", go::json(taint.get("timeAdded").value)),
             ]);
-            let mut error = field::duplicate(&taint.path, taint.value).showing(shown);
+            let mut error = field::duplicate(&taint.path, taint.value).with_formatted_value(formatted);
             error.detail = "taints must be unique by key and effect pair".to_owned();
             errors.push(error);
         }

@@ -10,7 +10,7 @@ use crate::check::Node;
 use crate::hooks::Context;
 use crate::{internal, strategy};
 
-const MAX_FEATURE: usize = 253;
+const MAX_FEATURE_LEN: usize = 253;
 
 /// Dynamic kubelet configuration was removed, so a Node may not start reporting it.
 pub(super) fn prepare(new: &mut Value, old: &Value, _: &Context<'_>) {
@@ -21,7 +21,7 @@ pub(super) fn prepare(new: &mut Value, old: &Value, _: &Context<'_>) {
 
 /// Validates any status, including that of a new Node.
 pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
-    let status = Node::of(node, "status");
+    let status = Node::field(node, "status");
     for key in ["capacity", "allocatable"] {
         for (resource, _) in status.entries(key) {
             pod_spec::quantity_value(resource, &status.get(key).get(resource), errors);
@@ -35,7 +35,7 @@ pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
         } else if previous > Some(name) {
             errors.push(field::invalid(&feature.path, name, "list must be sorted alphabetically"));
         }
-        feature.is_named(is_feature, errors);
+        feature.check_as_name(is_feature, errors);
         previous = Some(name);
     }
 }
@@ -44,19 +44,20 @@ pub(super) fn validate(node: &Value, errors: &mut ErrorList) {
 pub(super) fn validate_update(new: &Value, _: &Value, errors: &mut ErrorList) {
     validate(new, errors);
     let mut seen = HashSet::new();
-    for address in Node::of(new, "status").list("addresses") {
+    for address in Node::field(new, "status").list("addresses") {
         if !seen.insert((address.str("type"), address.str("address"))) {
-            let shown = internal::shown("core.v1.NodeAddress", address.value);
-            errors.push(field::duplicate(&address.path, address.value).showing(shown));
+            let formatted = internal::format("core.v1.NodeAddress", address.value);
+            errors.push(field::duplicate(&address.path, address.value).with_formatted_value(formatted));
         }
     }
 }
 
 fn is_feature(name: &str) -> Vec<String> {
-    let is_word = |word: &str| word.starts_with(char::is_alphabetic) && word.chars().all(|c| c.is_ascii_alphanumeric());
-    if name.len() > MAX_FEATURE {
-        vec![format!("invalid feature name {name:?}: must be no more than {MAX_FEATURE} characters")]
-    } else if name.starts_with(char::is_uppercase) && name.split('/').all(is_word) {
+    let is_segment =
+        |segment: &str| segment.starts_with(char::is_alphabetic) && segment.chars().all(|c| c.is_ascii_alphanumeric());
+    if name.len() > MAX_FEATURE_LEN {
+        vec![format!("invalid feature name {name:?}: must be no more than {MAX_FEATURE_LEN} characters")]
+    } else if name.starts_with(char::is_uppercase) && name.split('/').all(is_segment) {
         Vec::new()
     } else {
         vec![format!(

@@ -13,15 +13,15 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolume", "persistentvolumes")
         .returns_deleted()
-        .cluster()
-        .short(&["pv"])
-        .status(Strategy::unchecked().prepared_by(prepare_status))
+        .cluster_scoped()
+        .short_names(&["pv"])
+        .status(Strategy::unchecked().with_prepare(prepare_status))
         .hooks(PersistentVolume)
 }
 
@@ -52,13 +52,21 @@ impl Hooks for PersistentVolume {
         if tree::get(old, &secret).is_none() {
             tree::remove(&mut new, &secret);
         }
-        let (new, old) = (Node::of(&new, "spec"), Node::of(old, "spec"));
+        let (new, old) = (Node::field(&new, "spec"), Node::field(old, "spec"));
         let sources = |spec: &Node<'_>| -> Vec<(String, Value)> {
-            let all = spec.value.as_object().into_iter().flatten();
-            all.filter(|(key, _)| !NOT_SOURCES.contains(&key.as_str())).map(|(k, v)| (k.clone(), v.clone())).collect()
+            let fields = spec.value.as_object().into_iter().flatten();
+            fields
+                .filter(|(key, _)| !NON_SOURCE_FIELDS.contains(&key.as_str()))
+                .map(|(k, v)| (k.clone(), v.clone()))
+                .collect()
         };
         if sources(&new) != sources(&old) {
-            let diff = internal::difference_without("core.v1.PersistentVolumeSpec", &NOT_SOURCES, old.value, new.value);
+            let diff = internal::unified_diff_without(
+                "core.v1.PersistentVolumeSpec",
+                &NON_SOURCE_FIELDS,
+                old.value,
+                new.value,
+            );
             errors.push(field::forbidden(
                 &new.path.child("persistentvolumesource"),
                 format!("spec.persistentvolumesource is immutable after creation\n{diff}"),
@@ -66,11 +74,11 @@ impl Hooks for PersistentVolume {
         }
         // Upstream reports these two fields without their parent.
         immutable(&Node::root(new.value), &old, "volumeMode", &mut errors);
-        let affinity = Node::of(new.value, "nodeAffinity");
+        let affinity = Node::field(new.value, "nodeAffinity");
         if old.has("nodeAffinity") && !is_same_affinity(affinity.value, &old.value["nodeAffinity"]) {
-            let why = "field is immutable, except for updating from beta label to GA";
-            let shown = internal::shown("core.v1.VolumeNodeAffinity", affinity.value);
-            errors.push(field::invalid(&affinity.path, affinity.value, why).showing(shown));
+            let detail = "field is immutable, except for updating from beta label to GA";
+            let formatted = internal::format("core.v1.VolumeNodeAffinity", affinity.value);
+            errors.push(field::invalid(&affinity.path, affinity.value, detail).with_formatted_value(formatted));
         }
         if old.has("volumeAttributesClassName") && !new.has("volumeAttributesClassName") {
             let at = new.path.child("volumeAttributesClassName");
@@ -80,7 +88,7 @@ impl Hooks for PersistentVolume {
     }
 
     fn warnings(&self, volume: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        super::storage_warnings::of_volume(volume)
+        super::storage_warnings::for_volume(volume)
     }
 }
 
@@ -103,8 +111,8 @@ static TABLE: &[TableColumn] = &[
         if meta::is_deleting(o) { "Terminating".into() } else { cells::text(o, "status.phase") }
     }),
     column("Claim", "string", field("core.v1.PersistentVolumeSpec", "claimRef"), |o, _| claim(o).into()),
-    column("StorageClass", "string", words("StorageClass of the pv"), |o, _| storage_class(o).into()),
-    column("VolumeAttributesClass", "string", words("VolumeAttributesClass of the pv"), |o, _| {
+    column("StorageClass", "string", literal("StorageClass of the pv"), |o, _| storage_class(o).into()),
+    column("VolumeAttributesClass", "string", literal("VolumeAttributesClass of the pv"), |o, _| {
         cells::text_or(o, "spec.volumeAttributesClassName", "<unset>")
     }),
     column("Reason", "string", field("core.v1.PersistentVolumeStatus", "reason"), |o, _| {
@@ -124,12 +132,12 @@ fn claim(volume: &Value) -> String {
 }
 
 fn storage_class(volume: &Value) -> String {
-    let old = meta::annotation(volume, "volume.beta.kubernetes.io/storage-class");
-    old.unwrap_or_else(|| cells::str(volume, "spec.storageClassName")).to_owned()
+    let legacy = meta::annotation(volume, "volume.beta.kubernetes.io/storage-class");
+    legacy.unwrap_or_else(|| cells::str(volume, "spec.storageClassName")).to_owned()
 }
 
 /// The fields of a volume's spec that are not sources.
-const NOT_SOURCES: [&str; 9] = [
+const NON_SOURCE_FIELDS: [&str; 9] = [
     "accessModes",
     "capacity",
     "claimRef",
@@ -142,7 +150,7 @@ const NOT_SOURCES: [&str; 9] = [
 ];
 
 fn validate(volume: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(volume, "spec");
+    let spec = Node::field(volume, "spec");
     pod_spec::access_modes(&spec, "", errors);
     let capacity = spec.get("capacity");
     spec.required("capacity", errors);
@@ -159,9 +167,9 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
     if !spec.is_empty("persistentVolumeReclaimPolicy") {
         spec.one_of("persistentVolumeReclaimPolicy", &["Delete", "Recycle", "Retain"], errors);
     }
-    let affinity = spec.given("nodeAffinity");
+    let affinity = spec.get_opt("nodeAffinity");
     if let Some(affinity) = &affinity {
-        match affinity.given("required") {
+        match affinity.get_opt("required") {
             Some(required) => pod_spec::node_selector(&required, true, errors),
             None => {
                 errors.push(field::required(&affinity.path.child("required"), "must specify required node constraints"))
@@ -176,12 +184,12 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
         errors.push(field::forbidden(&at, "may not be 'recycle' for a hostPath mount of '/'"));
     }
     if !spec.is_empty("storageClassName") {
-        spec.named("storageClassName", names::is_dns1123_subdomain, errors);
+        spec.check_name("storageClassName", names::is_dns1123_subdomain, errors);
     }
     spec.one_of("volumeMode", &["Block", "Filesystem"], errors);
     if spec.has("volumeAttributesClassName") {
-        if spec.required_as("volumeAttributesClassName", "an empty string is disallowed", errors) {
-            spec.named("volumeAttributesClassName", names::is_dns1123_subdomain, errors);
+        if spec.required_with_detail("volumeAttributesClassName", "an empty string is disallowed", errors) {
+            spec.check_name("volumeAttributesClassName", names::is_dns1123_subdomain, errors);
         }
         if !spec.has("csi") {
             errors.push(field::required(
@@ -195,18 +203,18 @@ fn validate(volume: &Value, errors: &mut ErrorList) {
 /// Sets the phase transition time, unless the client does.
 fn prepare_status(new: &mut Value, old: &Value, ctx: &Context<'_>) {
     let key = "lastPhaseTransitionTime";
-    let (had, has) = (old["status"].get(key), new["status"].get(key));
+    let (old_time, new_time) = (old["status"].get(key), new["status"].get(key));
     if new["status"]["phase"] != old["status"]["phase"] {
-        if has.is_none() || has == had {
+        if new_time.is_none() || new_time == old_time {
             new["status"][key] = trireme_machinery::time::format(ctx.now).into();
         }
-    } else if let (None, Some(time)) = (has, had) {
+    } else if let (None, Some(time)) = (new_time, old_time) {
         new["status"][key] = time.clone();
     }
 }
 
 /// Deprecated Node labels and their replacements.
-const SUCCESSORS: [(&str, &str); 5] = [
+const BETA_TO_GA_LABELS: [(&str, &str); 5] = [
     ("failure-domain.beta.kubernetes.io/zone", "topology.kubernetes.io/zone"),
     ("failure-domain.beta.kubernetes.io/region", "topology.kubernetes.io/region"),
     ("beta.kubernetes.io/os", "kubernetes.io/os"),
@@ -217,12 +225,12 @@ const SUCCESSORS: [(&str, &str); 5] = [
 /// Whether the only changes replace deprecated labels with their successors.
 fn is_same_affinity(new: &Value, old: &Value) -> bool {
     match (new, old) {
-        (Value::Object(is), Value::Object(was)) => {
-            is.len() == was.len() && is.iter().all(|(key, value)| is_same_affinity(value, &old[key]))
+        (Value::Object(a), Value::Object(b)) => {
+            a.len() == b.len() && a.iter().all(|(key, value)| is_same_affinity(value, &old[key]))
         }
-        (Value::Array(is), Value::Array(was)) => {
-            is.len() == was.len() && is.iter().zip(was).all(|(is, was)| is_same_affinity(is, was))
+        (Value::Array(a), Value::Array(b)) => {
+            a.len() == b.len() && a.iter().zip(b).all(|(a, b)| is_same_affinity(a, b))
         }
-        _ => new == old || SUCCESSORS.iter().any(|(beta, stable)| old == beta && new == stable),
+        _ => new == old || BETA_TO_GA_LABELS.iter().any(|(beta, stable)| old == beta && new == stable),
     }
 }

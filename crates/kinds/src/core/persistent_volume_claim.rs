@@ -10,13 +10,13 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "PersistentVolumeClaim", "persistentvolumeclaims")
         .returns_deleted()
-        .short(&["pvc"])
+        .short_names(&["pvc"])
         .status(Strategy::checked(claim_update::status))
         .hooks(PersistentVolumeClaim)
 }
@@ -32,18 +32,18 @@ impl Hooks for PersistentVolumeClaim {
     fn prepare_create(&self, claim: &mut Value, _: &Context<'_>) {
         // An empty status is defaulted when it is read back.
         claim["status"] = json!({"phase": "Pending"});
-        known_sources(claim, None);
-        data_sources(claim);
+        drop_unsupported_data_sources(claim, None);
+        sync_data_sources(claim);
     }
 
     fn prepare_update(&self, new: &mut Value, old: &Value, _: &Context<'_>) {
-        known_sources(new, Some(old));
-        data_sources(new);
+        drop_unsupported_data_sources(new, Some(old));
+        sync_data_sources(new);
     }
 
     fn validate(&self, claim: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        pod_spec::claim_spec(&Node::of(claim, "spec"), &mut errors);
+        pod_spec::claim_spec(&Node::field(claim, "spec"), &mut errors);
         errors
     }
 
@@ -54,27 +54,28 @@ impl Hooks for PersistentVolumeClaim {
     }
 
     fn warnings(&self, claim: &Value, _: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        storage_warnings::of_claim(claim)
+        storage_warnings::for_claim(claim)
     }
 }
 
 /// Drops an unsupported data source from a claim that had none: one in another namespace or, in the older field, one
 /// that is neither a claim nor a snapshot.
-fn known_sources(claim: &mut Value, old: Option<&Value>) {
-    let had = |key: &str| old.is_some_and(|old| !old["spec"][key].is_null());
+fn drop_unsupported_data_sources(claim: &mut Value, old: Option<&Value>) {
+    let was_set = |key: &str| old.is_some_and(|old| !old["spec"][key].is_null());
     let Some(spec) = claim["spec"].as_object_mut() else { return };
-    let is = |source: &Value, kind: &str, group: &str| {
+    let is_kind = |source: &Value, kind: &str, group: &str| {
         cells::str(source, "kind") == kind && cells::str(source, "apiGroup") == group
     };
     let source = spec.get("dataSource").cloned().unwrap_or_default();
     let reference = spec.get("dataSourceRef").cloned().unwrap_or_default();
-    if !cells::str(&reference, "namespace").is_empty() && !had("dataSourceRef") {
+    if !cells::str(&reference, "namespace").is_empty() && !was_set("dataSourceRef") {
         spec.remove("dataSourceRef");
     }
-    if had("dataSource") || had("dataSourceRef") || spec.contains_key("dataSourceRef") {
+    if was_set("dataSource") || was_set("dataSourceRef") || spec.contains_key("dataSourceRef") {
         return;
     }
-    if !is(&source, "PersistentVolumeClaim", "") && !is(&source, "VolumeSnapshot", "snapshot.storage.k8s.io") {
+    if !is_kind(&source, "PersistentVolumeClaim", "") && !is_kind(&source, "VolumeSnapshot", "snapshot.storage.k8s.io")
+    {
         spec.remove("dataSource");
     }
 }
@@ -90,10 +91,10 @@ static TABLE: &[TableColumn] = &[
     }),
     column("Capacity", "string", field("core.v1.PersistentVolumeClaimStatus", "capacity"), |o, _| capacity(o).into()),
     column("Access Modes", "string", field("core.v1.PersistentVolumeClaimStatus", "accessModes"), |o, _| {
-        if bound(o) { cells::access_modes(o, "status.accessModes") } else { "".into() }
+        if is_bound(o) { cells::access_modes(o, "status.accessModes") } else { "".into() }
     }),
-    column("StorageClass", "string", words("StorageClass of the pvc"), |o, _| storage_class(o).into()),
-    column("VolumeAttributesClass", "string", words("VolumeAttributesClass of the pvc"), |o, _| {
+    column("StorageClass", "string", literal("StorageClass of the pvc"), |o, _| storage_class(o).into()),
+    column("VolumeAttributesClass", "string", literal("VolumeAttributesClass of the pvc"), |o, _| {
         cells::text_or(o, "spec.volumeAttributesClassName", "<unset>")
     }),
     AGE,
@@ -102,21 +103,21 @@ static TABLE: &[TableColumn] = &[
     }),
 ];
 
-fn bound(claim: &Value) -> bool {
+fn is_bound(claim: &Value) -> bool {
     !cells::str(claim, "spec.volumeName").is_empty()
 }
 
 fn capacity(claim: &Value) -> String {
-    if bound(claim) { cells::quantity(&cells::at(claim, "status.capacity")["storage"]) } else { String::new() }
+    if is_bound(claim) { cells::quantity(&cells::at(claim, "status.capacity")["storage"]) } else { String::new() }
 }
 
 fn storage_class(claim: &Value) -> String {
-    let old = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
-    old.unwrap_or_else(|| cells::str(claim, "spec.storageClassName")).to_owned()
+    let legacy = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
+    legacy.unwrap_or_else(|| cells::str(claim, "spec.storageClassName")).to_owned()
 }
 
 /// Keeps `dataSource` and `dataSourceRef` in sync where both can express the source.
-fn data_sources(claim: &mut Value) {
+fn sync_data_sources(claim: &mut Value) {
     let Some(spec) = claim["spec"].as_object_mut() else { return };
     match (spec.get("dataSource").cloned(), spec.get("dataSourceRef").cloned()) {
         (Some(source), None) => {

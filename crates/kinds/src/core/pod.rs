@@ -16,28 +16,28 @@ use crate::table::TableColumn;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     let ephemeral = Strategy::new(|new, old, _| pod_update::ephemeral_containers(new, old))
-        .prepared_by(pod_update::prepare_ephemeral_containers);
-    let resize = Strategy::new(|new, old, _| pod_update::resize(new, old)).prepared_by(pod_update::prepare_resize);
+        .with_prepare(pod_update::prepare_ephemeral_containers);
+    let resize = Strategy::new(|new, old, _| pod_update::resize(new, old)).with_prepare(pod_update::prepare_resize);
     // Old kubelets corrupt owner references, and a status update must not undo a deletion.
     let status = Strategy::new(|new, old, _| pod_update::status(new, old))
         .resets(&["metadata", "ownerReferences"])
         .resets(&["metadata", "deletionTimestamp"])
-        .prepared_by(prepare_status)
-        .warns(pod_warnings::of_status);
+        .with_prepare(prepare_status)
+        .with_warnings(pod_warnings::for_status);
     Definition::new("", "v1", "Pod", "pods")
         .returns_deleted()
-        .short(&["po"])
+        .short_names(&["po"])
         .category("all")
         .generation()
-        .serves("attach", "PodAttachOptions", &["create", "get"])
-        .serves("binding", "Binding", &["create"])
-        .updated_through("ephemeralcontainers", &UPDATE_VERBS, ephemeral)
+        .group_subresource("attach", "PodAttachOptions", &["create", "get"])
+        .group_subresource("binding", "Binding", &["create"])
+        .update_subresource("ephemeralcontainers", &UPDATE_VERBS, ephemeral)
         .subresource("eviction", GroupVersionKind::new("policy", "v1", "Eviction"), &["create"])
-        .serves("exec", "PodExecOptions", &["create", "get"])
-        .serves("log", "Pod", &["get"])
-        .serves("portforward", "PodPortForwardOptions", &["create", "get"])
-        .serves("proxy", "PodProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .updated_through("resize", &UPDATE_VERBS, resize)
+        .group_subresource("exec", "PodExecOptions", &["create", "get"])
+        .group_subresource("log", "Pod", &["get"])
+        .group_subresource("portforward", "PodPortForwardOptions", &["create", "get"])
+        .group_subresource("proxy", "PodProxyOptions", &["create", "delete", "get", "patch", "update"])
+        .update_subresource("resize", &UPDATE_VERBS, resize)
         .status(status)
         .hooks(Pod)
 }
@@ -54,8 +54,8 @@ impl Hooks for Pod {
         // Keep the single IP and the list in sync. If they disagree, the single field wins.
         let Some(status) = pod.get_mut("status").and_then(Value::as_object_mut) else { return };
         let first = status.get("podIPs").and_then(|l| l.get(0)).map(|ip| ip["ip"].clone());
-        match status.get("podIP").filter(|one| *one != "").cloned() {
-            Some(one) if first.as_ref() != Some(&one) => _ = status.insert("podIPs".to_owned(), json!([{"ip": one}])),
+        match status.get("podIP").filter(|ip| *ip != "").cloned() {
+            Some(ip) if first.as_ref() != Some(&ip) => _ = status.insert("podIPs".to_owned(), json!([{"ip": ip}])),
             Some(_) => {}
             None => {
                 if let Some(first) = first {
@@ -86,7 +86,7 @@ impl Hooks for Pod {
     }
 
     fn warnings_before_create(&self, pod: &Value) -> Vec<String> {
-        pod_warnings::of_app_armor(pod)
+        pod_warnings::for_app_armor(pod)
     }
 
     fn prepare_create(&self, pod: &mut Value, ctx: &Context<'_>) {
@@ -115,8 +115,8 @@ impl Hooks for Pod {
         if old.is_some() {
             return Vec::new();
         }
-        let name = pod_warnings::of_name(pod, old, "the Pod's hostname");
-        name.into_iter().chain(pod_warnings::of(&Node::root(pod))).collect()
+        let name = pod_warnings::for_name(pod, old, "the Pod's hostname");
+        name.into_iter().chain(pod_warnings::for_pod(&Node::root(pod))).collect()
     }
 
     fn validate(&self, pod: &Value, _: &Context<'_>) -> ErrorList {
@@ -130,8 +130,8 @@ impl Hooks for Pod {
     fn graceful_delete(&self, pod: &Value, requested: Option<i64>) -> Option<i64> {
         let period =
             requested.or_else(|| cells::at(pod, "spec.terminationGracePeriodSeconds").as_i64()).unwrap_or_default();
-        let ended = matches!(cells::str(pod, "status.phase"), "Failed" | "Succeeded");
-        if cells::str(pod, "spec.nodeName").is_empty() || ended {
+        let is_terminal = matches!(cells::str(pod, "status.phase"), "Failed" | "Succeeded");
+        if cells::str(pod, "spec.nodeName").is_empty() || is_terminal {
             return Some(0);
         }
         Some(if period < 0 { 1 } else { period })
@@ -140,13 +140,13 @@ impl Hooks for Pod {
 
 /// Preserves the status fields that older kubelets omit.
 fn prepare_status(new: &mut Value, old: &Value, _: &Context<'_>) {
-    observed_generations(new, old);
+    preserve_observed_generations(new, old);
     for key in
         ["qosClass", "resourceClaimStatuses", "extendedResourceClaimStatus", "nodeAllocatableResourceClaimStatuses"]
     {
-        let (had, has) = (old["status"].get(key), new["status"].get(key));
-        if has.is_none_or(|v| v == "")
-            && let Some(value) = had
+        let (old_value, new_value) = (old["status"].get(key), new["status"].get(key));
+        if new_value.is_none_or(|v| v == "")
+            && let Some(value) = old_value
         {
             new["status"][key] = value.clone();
         }
@@ -154,8 +154,8 @@ fn prepare_status(new: &mut Value, old: &Value, _: &Context<'_>) {
 }
 
 /// Preserves the observed generations if the new status omits them.
-fn observed_generations(new: &mut Value, old: &Value) {
-    let keep = |new: &mut Value, old: Option<&Value>| {
+fn preserve_observed_generations(new: &mut Value, old: &Value) {
+    let preserve = |new: &mut Value, old: Option<&Value>| {
         if cells::int(new, "observedGeneration") == 0
             && let (Some(map), Some(old)) = (new.as_object_mut(), old)
             && let Some(generation) = old.get("observedGeneration")
@@ -163,11 +163,11 @@ fn observed_generations(new: &mut Value, old: &Value) {
             map.insert("observedGeneration".to_owned(), generation.clone());
         }
     };
-    keep(&mut new["status"], old.get("status"));
-    let mut before: Vec<&Value> = cells::list(old, "status.conditions").iter().collect();
+    preserve(&mut new["status"], old.get("status"));
+    let mut old_conditions: Vec<&Value> = cells::list(old, "status.conditions").iter().collect();
     for condition in new["status"].get_mut("conditions").and_then(Value::as_array_mut).into_iter().flatten() {
-        if let Some(at) = before.iter().position(|old| old["type"] == condition["type"]) {
-            keep(condition, Some(before.remove(at)));
+        if let Some(at) = old_conditions.iter().position(|old| old["type"] == condition["type"]) {
+            preserve(condition, Some(old_conditions.remove(at)));
         }
     }
 }

@@ -5,14 +5,14 @@ use trireme_machinery::{resources, tree};
 
 use super::pod_spec::{APP_ARMOR, is_huge_page};
 
-const MAX_PROFILE: usize = 4095;
+const MAX_PROFILE_LEN: usize = 4095;
 
 /// Completes a new Pod.
 pub(super) fn complete(pod: &mut Value) {
     let Some(mut spec) = pod.get_mut("spec").map(Value::take) else { return };
-    label_keys(&mut spec, &pod["metadata"]["labels"]);
-    app_armor(&mut spec, &pod["metadata"]["annotations"]);
-    pod_level_resources(&mut spec);
+    merge_label_keys(&mut spec, &pod["metadata"]["labels"]);
+    apply_app_armor_annotations(&mut spec, &pod["metadata"]["annotations"]);
+    default_pod_level_resources(&mut spec);
     pod["spec"] = spec;
 }
 
@@ -21,7 +21,7 @@ fn items_mut<'a>(value: &'a mut Value, path: &[&str]) -> &'a mut [Value] {
 }
 
 /// Merges `matchLabelKeys` and `mismatchLabelKeys` into their selectors, because schedulers read only the selectors.
-fn label_keys(spec: &mut Value, labels: &Value) {
+fn merge_label_keys(spec: &mut Value, labels: &Value) {
     let merge = |term: &mut Value| {
         for (keys, operator) in [("matchLabelKeys", "In"), ("mismatchLabelKeys", "NotIn")] {
             for key in tree::texts(term, &[keys]) {
@@ -34,25 +34,25 @@ fn label_keys(spec: &mut Value, labels: &Value) {
             }
         }
     };
-    for which in ["podAffinity", "podAntiAffinity"] {
-        let required = items_mut(spec, &["affinity", which, "requiredDuringSchedulingIgnoredDuringExecution"]);
+    for kind in ["podAffinity", "podAntiAffinity"] {
+        let required = items_mut(spec, &["affinity", kind, "requiredDuringSchedulingIgnoredDuringExecution"]);
         required.iter_mut().for_each(merge);
-        let preferred = items_mut(spec, &["affinity", which, "preferredDuringSchedulingIgnoredDuringExecution"]);
+        let preferred = items_mut(spec, &["affinity", kind, "preferredDuringSchedulingIgnoredDuringExecution"]);
         preferred.iter_mut().filter_map(|weighted| weighted.get_mut("podAffinityTerm")).for_each(merge);
     }
     items_mut(spec, &["topologySpreadConstraints"]).iter_mut().for_each(merge);
 }
 
 /// A container without a profile gets the one from its annotation, unless that equals the Pod's.
-fn app_armor(spec: &mut Value, annotations: &Value) {
+fn apply_app_armor_annotations(spec: &mut Value, annotations: &Value) {
     if annotations.is_null() || spec["os"]["name"] == "windows" {
         return;
     }
-    let of_pod = spec["securityContext"]["appArmorProfile"].clone();
+    let pod_profile = spec["securityContext"]["appArmorProfile"].clone();
     for list in ["initContainers", "containers"] {
         for container in items_mut(spec, &[list]) {
             let annotation = annotations[format!("{APP_ARMOR}{}", tree::text(container, &["name"]))].as_str();
-            if let Some(profile) = annotation.and_then(app_armor_profile).filter(|profile| *profile != of_pod) {
+            if let Some(profile) = annotation.and_then(app_armor_profile).filter(|profile| *profile != pod_profile) {
                 tree::set_default(container, &["securityContext", "appArmorProfile"], profile);
             }
         }
@@ -66,24 +66,26 @@ pub(super) fn app_armor_profile(annotation: &str) -> Option<Value> {
         "runtime/default" => Some(json!({"type": "RuntimeDefault"})),
         other => {
             let name = other.strip_prefix("localhost/")?;
-            let is_valid = (1..=MAX_PROFILE).contains(&name.len()) && name.trim() == name;
+            let is_valid = (1..=MAX_PROFILE_LEN).contains(&name.len()) && name.trim() == name;
             is_valid.then(|| json!({"type": "Localhost", "localhostProfile": name}))
         }
     }
 }
 
 /// A Pod that sets some pod-level resources gets the rest from its containers (`DefaultPodLevelResources`).
-pub(super) fn pod_level_resources(spec: &mut Value) {
-    let [mut requests, mut limits] = ["requests", "limits"].map(|which| resources::read(&spec["resources"][which]));
+pub(super) fn default_pod_level_resources(spec: &mut Value) {
+    let [mut requests, mut limits] = ["requests", "limits"].map(|key| resources::read(&spec["resources"][key]));
     if requests.is_empty() && limits.is_empty() {
         return;
     }
     // The sums over the containers, for resources that the Pod does not set.
-    let [requested, limited] = ["requests", "limits"].map(|which| resources::of_pod(spec, which));
+    let [total_requests, total_limits] = ["requests", "limits"].map(|key| resources::of_pod(spec, key));
     let is_compute = |name: &str| matches!(name, "cpu" | "memory");
     let is_supported = |name: &str| is_compute(name) || is_huge_page(name);
-    limits.extend(limited.clone().into_iter().filter(|(name, _)| is_huge_page(name) && !requests.contains_key(name)));
-    requests.extend(requested.into_iter().filter(|(name, _)| is_compute(name)));
+    limits.extend(
+        total_limits.clone().into_iter().filter(|(name, _)| is_huge_page(name) && !requests.contains_key(name)),
+    );
+    requests.extend(total_requests.into_iter().filter(|(name, _)| is_compute(name)));
     for (name, limit) in limits.iter().filter(|(name, _)| is_supported(name)) {
         requests.entry(name.clone()).or_insert_with(|| limit.clone());
     }
@@ -91,13 +93,13 @@ pub(super) fn pod_level_resources(spec: &mut Value) {
         let mut containers =
             ["initContainers", "containers", "ephemeralContainers"].iter().flat_map(|list| tree::items(&spec[list]));
         let all_limited = containers.all(|container| !container["resources"]["limits"][name].is_null());
-        if let Some(sum) = limited.get(name).filter(|_| all_limited) {
+        if let Some(sum) = total_limits.get(name).filter(|_| all_limited) {
             limits.entry(name.clone()).or_insert_with(|| request.max(sum).clone());
         }
     }
-    for (which, amounts) in [("requests", requests), ("limits", limits)] {
+    for (key, amounts) in [("requests", requests), ("limits", limits)] {
         if !amounts.is_empty() {
-            tree::set(spec, &["resources", which], resources::write(&amounts));
+            tree::set(spec, &["resources", key], resources::write(&amounts));
         }
     }
 }

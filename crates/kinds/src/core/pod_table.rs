@@ -5,21 +5,21 @@ use serde_json::Value;
 use trireme_machinery::{conditions, meta};
 
 use crate::cells;
-use crate::table::{AGE, NAME, TableColumn, column, field, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal, wide};
 
 /// The table's columns.
 pub(super) static TABLE: &[TableColumn] = &[
     NAME,
-    column("Ready", "string", words("The aggregate readiness state of this pod for accepting traffic."), |o, now| {
+    column("Ready", "string", literal("The aggregate readiness state of this pod for accepting traffic."), |o, now| {
         summary(o, now).ready.into()
     }),
-    column("Status", "string", words("The aggregate status of the containers in this pod."), |o, now| {
+    column("Status", "string", literal("The aggregate status of the containers in this pod."), |o, now| {
         summary(o, now).reason.into()
     }),
     column(
         "Restarts",
         "string",
-        words(
+        literal(
             "The number of times the containers in this pod have been restarted and when the last container in this pod has restarted.",
         ),
         |o, now| summary(o, now).restarts.into(),
@@ -40,7 +40,7 @@ fn readiness_gates(pod: &Value) -> String {
     if gates.is_empty() {
         return "<none>".to_owned();
     }
-    let passed = gates.iter().filter(|g| conditions::holds(pod, cells::str(g, "conditionType"))).count();
+    let passed = gates.iter().filter(|g| conditions::is_true(pod, cells::str(g, "conditionType"))).count();
     format!("{passed}/{}", gates.len())
 }
 
@@ -78,7 +78,7 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
     };
     let mut tally = Tally { reason: reason.to_owned(), ready: 0, restarts: Restarts::default() };
     let (initialized, sidecars) = tally.init_containers(pod);
-    if initialized || conditions::holds(pod, "Initialized") {
+    if initialized || conditions::is_true(pod, "Initialized") {
         tally.restarts = sidecars;
         tally.containers(pod);
     }
@@ -102,9 +102,9 @@ fn summary(pod: &Value, now: Timestamp) -> Summary {
 }
 
 /// Why a container terminated.
-fn end_of(ended: &Value) -> String {
-    match (cells::str(ended, "reason"), cells::int(ended, "signal")) {
-        ("", 0) => format!("ExitCode:{}", cells::int(ended, "exitCode")),
+fn termination_reason(terminated: &Value) -> String {
+    match (cells::str(terminated, "reason"), cells::int(terminated, "signal")) {
+        ("", 0) => format!("ExitCode:{}", cells::int(terminated, "exitCode")),
         ("", signal) => format!("Signal:{signal}"),
         (reason, _) => reason.to_owned(),
     }
@@ -125,16 +125,17 @@ impl Tally {
             if is_sidecar {
                 sidecars.add(container);
             }
-            let (ended, waiting) = (&container["state"]["terminated"], cells::str(container, "state.waiting.reason"));
-            if !ended.is_null() && cells::int(ended, "exitCode") == 0 {
+            let (terminated, waiting) =
+                (&container["state"]["terminated"], cells::str(container, "state.waiting.reason"));
+            if !terminated.is_null() && cells::int(terminated, "exitCode") == 0 {
                 continue;
             }
             if is_sidecar && container["started"] == true {
                 self.ready += usize::from(container["ready"] == true);
                 continue;
             }
-            self.reason = if !ended.is_null() {
-                format!("Init:{}", end_of(ended))
+            self.reason = if !terminated.is_null() {
+                format!("Init:{}", termination_reason(terminated))
             } else if !waiting.is_empty() && waiting != "PodInitializing" {
                 format!("Init:{waiting}")
             } else {
@@ -151,12 +152,13 @@ impl Tally {
         let mut error = None;
         for container in cells::list(pod, "status.containerStatuses").iter().rev() {
             self.restarts.add(container);
-            let (ended, waiting) = (&container["state"]["terminated"], cells::str(container, "state.waiting.reason"));
+            let (terminated, waiting) =
+                (&container["state"]["terminated"], cells::str(container, "state.waiting.reason"));
             if !waiting.is_empty() {
                 self.reason = waiting.to_owned();
-            } else if !ended.is_null() {
-                self.reason = end_of(ended);
-                if cells::int(ended, "exitCode") != 0 {
+            } else if !terminated.is_null() {
+                self.reason = termination_reason(terminated);
+                if cells::int(terminated, "exitCode") != 0 {
                     error = Some(self.reason.clone());
                 }
             } else if container["ready"] == true && !container["state"]["running"].is_null() {
@@ -166,7 +168,7 @@ impl Tally {
         }
         // If only some containers completed, the others determine the Pod's status.
         if self.reason == "Completed" {
-            if running && conditions::holds(pod, "Ready") {
+            if running && conditions::is_true(pod, "Ready") {
                 self.reason = "Running".to_owned();
             } else if let Some(error) = error {
                 self.reason = error;
@@ -182,7 +184,7 @@ impl Tally {
 impl Restarts {
     fn add(&mut self, container: &Value) {
         self.count += cells::int(container, "restartCount");
-        let ended = cells::str(container, "lastState.terminated.finishedAt").parse::<Timestamp>().ok();
-        self.last = self.last.max(ended);
+        let finished_at = cells::str(container, "lastState.terminated.finishedAt").parse::<Timestamp>().ok();
+        self.last = self.last.max(finished_at);
     }
 }

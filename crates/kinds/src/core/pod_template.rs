@@ -5,7 +5,7 @@ use crate::check::Node;
 use crate::core::{pod_spec, pod_warnings};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
-use crate::table::{NAME, TableColumn, column, words};
+use crate::table::{NAME, TableColumn, column, literal};
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
@@ -23,24 +23,24 @@ impl Hooks for PodTemplate {
     }
 
     fn warnings(&self, template: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        pod_warnings::of_workload(template, old, &["template"])
+        pod_warnings::for_workload(template, old, &["template"])
     }
 
     fn validate(&self, template: &Value, _: &Context<'_>) -> ErrorList {
-        pod_spec::template(&Node::of(template, "template"))
+        pod_spec::template(&Node::field(template, "template"))
     }
 }
 
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Containers", "string", words("Names of each container in the template."), |o, _| {
+    column("Containers", "string", literal("Names of each container in the template."), |o, _| {
         cells::names(o, "template.spec.containers")
     }),
-    column("Images", "string", words("Images referenced by each container in the template."), |o, _| {
+    column("Images", "string", literal("Images referenced by each container in the template."), |o, _| {
         cells::images(o, "template.spec.containers")
     }),
-    column("Pod Labels", "string", words("The labels for the pod template."), |o, _| {
+    column("Pod Labels", "string", literal("The labels for the pod template."), |o, _| {
         cells::labels(o, "template.metadata.labels")
     }),
 ];

@@ -7,30 +7,30 @@ use crate::cells;
 
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub(crate) fn class(pod: &Value) -> &'static str {
-    let own = cells::at(pod, "spec.resources");
-    if ["requests", "limits"].iter().any(|kind| own[kind].as_object().is_some_and(|r| !r.is_empty())) {
-        return of_requirements(own);
+    let pod_resources = cells::at(pod, "spec.resources");
+    if ["requests", "limits"].iter().any(|kind| pod_resources[kind].as_object().is_some_and(|r| !r.is_empty())) {
+        return requirements_class(pod_resources);
     }
     let containers = ["spec.initContainers", "spec.containers"].into_iter().flat_map(|list| cells::list(pod, list));
-    let mut classes = containers.map(|c| of_requirements(&c["resources"]));
+    let mut classes = containers.map(|c| requirements_class(&c["resources"]));
     let Some(first) = classes.next() else { return "BestEffort" };
     if first == "Burstable" || classes.any(|class| class != first) { "Burstable" } else { first }
 }
 
 /// The class for the resources of one container or of the whole Pod.
-fn of_requirements(resources: &Value) -> &'static str {
+fn requirements_class(resources: &Value) -> &'static str {
     let amount = |kind: &str, resource: &str| -> Option<Quantity> {
         let quantity = Quantity::parse(resources[kind][resource].as_str()?).ok()?;
         (!quantity.is_zero() && !quantity.is_negative()).then_some(quantity)
     };
     let mut guaranteed = true;
-    let mut anything = false;
+    let mut has_any = false;
     for resource in ["cpu", "memory"] {
         let (request, limit) = (amount("requests", resource), amount("limits", resource));
-        anything |= request.is_some() || limit.is_some();
+        has_any |= request.is_some() || limit.is_some();
         guaranteed &= limit.is_some() && request == limit;
     }
-    match (anything, guaranteed) {
+    match (has_any, guaranteed) {
         (false, _) => "BestEffort",
         (true, true) => "Guaranteed",
         (true, false) => "Burstable",
@@ -48,7 +48,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_limits_make_the_class() {
+    fn class_follows_requests_and_limits() {
         assert_eq!(class(&pod(&json!({}))), "BestEffort");
         assert_eq!(class(&pod(&json!({"requests": {"cpu": "1"}}))), "Burstable");
         let both = json!({"cpu": "1", "memory": "1Gi"});

@@ -15,14 +15,14 @@ use trireme_machinery::field::{self, ErrorList};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ReplicationController", "replicationcontrollers")
-        .short(&["rc"])
+        .short_names(&["rc"])
         .category("all")
         .stored_at("controllers")
-        .names(NameRule::DeclaredSubdomain)
+        .name_rule(NameRule::DeclaredSubdomain)
         .generation()
         .scale()
         .status(Strategy::checked(workload::replicas_status))
-        .orphans()
+        .orphans_by_default()
         .hooks(ReplicationController)
 }
 
@@ -39,8 +39,8 @@ impl Hooks for ReplicationController {
     }
 
     fn warnings(&self, controller: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let name = pod_warnings::of_name(controller, old, "Pod names and hostnames");
-        name.into_iter().chain(pod_warnings::of_workload(controller, old, &["spec", "template"])).collect()
+        let name = pod_warnings::for_name(controller, old, "Pod names and hostnames");
+        name.into_iter().chain(pod_warnings::for_workload(controller, old, &["spec", "template"])).collect()
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
@@ -71,11 +71,11 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(controller: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(controller, "spec");
+    let spec = Node::field(controller, "spec");
     spec.nonnegative("minReadySeconds", errors);
     spec.required("selector", errors);
     spec.nonnegative("replicas", errors);
-    let Some(template) = spec.given("template") else {
+    let Some(template) = spec.get_opt("template") else {
         errors.push(field::required(&spec.path.child("template"), ""));
         return;
     };
@@ -85,5 +85,5 @@ fn validate(controller: &Value, errors: &mut ErrorList) {
         errors.push(field::invalid(&labels.path, labels.value, "`selector` does not match template `labels`"));
     }
     errors.extend(pod_spec::template(&template));
-    workload::always_running(&spec, &template, "ReplicationController", errors);
+    workload::restart_policy_always(&spec, &template, "ReplicationController", errors);
 }

@@ -9,14 +9,14 @@ use trireme_machinery::field::{self, ErrorList};
 use crate::cells;
 use crate::definition::Definition;
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "ResourceQuota", "resourcequotas")
-        .keeps_account()
+        .tracks_usage()
         .returns_deleted()
-        .short(&["quota"])
+        .short_names(&["quota"])
         .status(Strategy::checked(validate_status))
         .table(TABLE)
         .check(validate)
@@ -30,13 +30,13 @@ static TABLE: &[TableColumn] = &[
     column(
         "Request",
         "string",
-        words("Request represents a minimum amount of cpu/memory that a container may consume."),
+        literal("Request represents a minimum amount of cpu/memory that a container may consume."),
         |o, _| amounts(o, false).into(),
     ),
     column(
         "Limit",
         "string",
-        words(
+        literal(
             "Limits control the maximum amount of cpu/memory that a container may use independent of contention on the node.",
         ),
         |o, _| amounts(o, true).into(),
@@ -57,7 +57,7 @@ fn amounts(quota: &Value, limits: bool) -> String {
     amounts.join(", ")
 }
 
-const TERMINATING: &str = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
+const OPERATOR_MUST_BE_EXISTS: &str = "must be 'Exists' when scope is any of ResourceQuotaScopeTerminating, ResourceQuotaScopeNotTerminating, ResourceQuotaScopeBestEffort, ResourceQuotaScopeNotBestEffort or ResourceQuotaScopeCrossNamespacePodAffinity";
 const UNSUPPORTED_SCOPE: &str = "unsupported scope applied to resource";
 const SCOPES: [&str; 7] = [
     "Terminating",
@@ -70,7 +70,7 @@ const SCOPES: [&str; 7] = [
 ];
 
 fn validate(quota: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(quota, "spec");
+    let spec = Node::field(quota, "spec");
     validate_amounts(&spec, "hard", errors);
     let scopes = spec.list("scopes");
     if scopes.iter().any(|s| !SCOPES.contains(&s.text())) {
@@ -78,23 +78,24 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
     }
     let hard = spec.entries("hard");
     let unsupported: Vec<&str> =
-        SCOPES.into_iter().filter(|scope| hard.iter().any(|(resource, _)| !applies(scope, resource))).collect();
+        SCOPES.into_iter().filter(|scope| hard.iter().any(|(resource, _)| !scope_applies(scope, resource))).collect();
     if scopes.iter().any(|scope| unsupported.contains(&scope.text())) {
         spec.invalid("scopes", UNSUPPORTED_SCOPE, errors);
     }
-    if conflict(&Vec::from_iter(scopes.iter().map(Node::text))) {
+    if has_conflict(&Vec::from_iter(scopes.iter().map(Node::text))) {
         spec.invalid("scopes", "conflicting scopes", errors);
     }
     let selector = spec.get("scopeSelector");
     let at = selector.path.child("matchExpressions");
-    let selected: Vec<&str> = selector.list("matchExpressions").iter().map(|one| one.str("scopeName")).collect();
+    let selected: Vec<&str> =
+        selector.list("matchExpressions").iter().map(|expression| expression.str("scopeName")).collect();
     if selected.iter().any(|scope| unsupported.contains(scope)) {
         errors.push(
             field::invalid(&at, selector.value, UNSUPPORTED_SCOPE)
-                .showing(internal::shown("core.v1.ScopeSelector", selector.value)),
+                .with_formatted_value(internal::format("core.v1.ScopeSelector", selector.value)),
         );
     }
-    if conflict(&selected) {
+    if has_conflict(&selected) {
         errors.push(field::invalid(&at, &spec.value["scopes"], "conflicting scopes"));
     }
     for expression in selector.list("matchExpressions") {
@@ -107,16 +108,16 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
             && !matches!(scope, "PriorityClass" | "VolumeAttributesClass")
             && operator != "Exists"
         {
-            errors.push(field::invalid(&at.child("operator"), operator, TERMINATING));
+            errors.push(field::invalid(&at.child("operator"), operator, OPERATOR_MUST_BE_EXISTS));
         }
         match operator {
             "In" | "NotIn" if values.is_empty() => {
-                let why = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector";
-                errors.push(field::required(&at.child("values"), why));
+                let detail = "must be at least one value when `operator` is 'In' or 'NotIn' for scope selector";
+                errors.push(field::required(&at.child("values"), detail));
             }
             "Exists" | "DoesNotExist" if !values.is_empty() => {
-                let why = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
-                errors.push(field::invalid(&at.child("values"), expression.get("values").value, why));
+                let detail = "must be no value when `operator` is 'Exist' or 'DoesNotExist' for scope selector";
+                errors.push(field::invalid(&at.child("values"), expression.get("values").value, detail));
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" => {}
             other => errors.push(field::invalid(&at.child("operator"), other, "not a valid selector operator")),
@@ -125,7 +126,7 @@ fn validate(quota: &Value, errors: &mut ErrorList) {
 }
 
 /// Whether a quota with this scope can limit a resource.
-fn applies(scope: &str, resource: &str) -> bool {
+fn scope_applies(scope: &str, resource: &str) -> bool {
     match scope {
         _ if !pod_spec::is_quota_resource(resource) => true,
         "BestEffort" => resource == "pods",
@@ -135,28 +136,28 @@ fn applies(scope: &str, resource: &str) -> bool {
 }
 
 /// Whether the scopes include a pair of opposites.
-fn conflict(scopes: &[&str]) -> bool {
+fn has_conflict(scopes: &[&str]) -> bool {
     let opposites = [["BestEffort", "NotBestEffort"], ["Terminating", "NotTerminating"]];
     opposites.iter().any(|pair| pair.iter().all(|scope| scopes.contains(scope)))
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
+    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
     let scopes = |spec: &Node<'_>| {
         let mut scopes: Vec<String> = spec.list("scopes").iter().map(|s| s.text().to_owned()).collect();
         scopes.sort();
         scopes.dedup();
         scopes
     };
-    if scopes(&is) != scopes(&was) {
-        is.invalid("scopes", "field is immutable", errors);
+    if scopes(&spec) != scopes(&old_spec) {
+        spec.invalid("scopes", "field is immutable", errors);
     }
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
     for key in ["hard", "used"] {
-        validate_amounts(&Node::of(new, "status"), key, errors);
+        validate_amounts(&Node::field(new, "status"), key, errors);
     }
 }
 
@@ -169,7 +170,7 @@ fn validate_amounts(parent: &Node<'_>, key: &str, errors: &mut ErrorList) {
 
 /// Warns about request quotas that exceed their limit quotas.
 fn warnings(quota: &Value) -> Vec<String> {
-    let hard = Node::of(quota, "spec").get("hard");
+    let hard = Node::field(quota, "spec").get("hard");
     let amount = |name: String| Some((hard.get(&name).quantity()?, name));
     let warning = |resource: &str| {
         let bare = || amount(resource.to_owned()).filter(|_| matches!(resource, "cpu" | "memory"));

@@ -23,8 +23,10 @@ struct Secret;
 impl Hooks for Secret {
     /// `stringData` is merged into `data` and is never stored.
     fn default(&self, obj: &mut Value) {
-        let Some(Value::Object(texts)) = obj.as_object_mut().and_then(|map| map.remove("stringData")) else { return };
-        for (key, text) in texts {
+        let Some(Value::Object(string_data)) = obj.as_object_mut().and_then(|map| map.remove("stringData")) else {
+            return;
+        };
+        for (key, text) in string_data {
             obj["data"][&key] = Value::String(STANDARD.encode(text.as_str().unwrap_or_default()));
         }
     }
@@ -47,7 +49,7 @@ impl Hooks for Secret {
         if secret["type"] != "kubernetes.io/tls" {
             return Vec::new();
         }
-        let file = |name: &str| STANDARD.decode(Node::of(secret, "data").str(name)).unwrap_or_default();
+        let file = |name: &str| STANDARD.decode(Node::field(secret, "data").str(name)).unwrap_or_default();
         Vec::from_iter(super::key_pair::check(&file("tls.crt"), &file("tls.key")).err())
     }
 
@@ -77,7 +79,7 @@ static TABLE: &[TableColumn] = &[
 fn validate(secret: &Value, errors: &mut ErrorList) {
     let root = Node::root(secret);
     let data = root.get("data");
-    let size = super::data::keys(&root.entries("data"), super::data::decoded_length, errors);
+    let size = super::data::validate_keys(&root.entries("data"), super::data::decoded_length, errors);
     super::data::within_limit(size, &data.path, errors);
     let key = |key: &str| data.path.key(key);
     match root.str("type") {
@@ -88,8 +90,8 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
             }
         }
         "Opaque" | "" => {}
-        "kubernetes.io/dockercfg" => json_of(&data, ".dockercfg", errors),
-        "kubernetes.io/dockerconfigjson" => json_of(&data, ".dockerconfigjson", errors),
+        "kubernetes.io/dockercfg" => require_json(&data, ".dockercfg", errors),
+        "kubernetes.io/dockerconfigjson" => require_json(&data, ".dockerconfigjson", errors),
         "kubernetes.io/basic-auth" if !data.has("username") && !data.has("password") => {
             errors.push(field::required(&key("username"), ""));
             errors.push(field::required(&key("password"), ""));
@@ -109,9 +111,9 @@ fn validate(secret: &Value, errors: &mut ErrorList) {
 }
 
 /// The credentials file must exist and be valid JSON.
-fn json_of(data: &Node<'_>, name: &str, errors: &mut ErrorList) {
+fn require_json(data: &Node<'_>, name: &str, errors: &mut ErrorList) {
     let at = data.path.key(name);
-    match data.given(name) {
+    match data.get_opt(name) {
         None => errors.push(field::required(&at, "")),
         Some(file) => {
             let bytes = STANDARD.decode(file.text()).unwrap_or_default();

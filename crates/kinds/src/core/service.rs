@@ -6,7 +6,7 @@ use trireme_machinery::field::ErrorList;
 use serde_json::{Value, json};
 
 use crate::cells;
-use crate::defaults::{Object, absent, empty, ensure, items, object, text};
+use crate::defaults::{Object, ensure, items, object, set_if_absent, set_if_empty, text};
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
@@ -17,13 +17,13 @@ use crate::table::{AGE, NAME, TableColumn, column, field, wide};
 pub(crate) fn definition() -> Definition {
     Definition::new("", "v1", "Service", "services")
         .returns_deleted()
-        .short(&["svc"])
+        .short_names(&["svc"])
         .category("all")
         .stored_at("services/specs")
-        .serves("proxy", "ServiceProxyOptions", &["create", "delete", "get", "patch", "update"])
-        .status(Strategy::checked(super::load_balancer::of_service).warns(super::load_balancer::warnings))
+        .group_subresource("proxy", "ServiceProxyOptions", &["create", "delete", "get", "patch", "update"])
+        .status(Strategy::checked(super::load_balancer::validate_service).with_warnings(super::load_balancer::warnings))
         .create_on_update()
-        .names(NameRule::Label)
+        .name_rule(NameRule::Label)
         .hooks(Service)
 }
 
@@ -45,7 +45,7 @@ impl Hooks for Service {
 
     fn warnings(&self, service: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
         let _ = old;
-        super::service_warnings::of(service)
+        super::service_warnings::for_service(service)
     }
 
     fn settle_stored(&self, service: &mut Value) {
@@ -94,8 +94,8 @@ fn external_ip(service: &Value) -> String {
                 .filter_map(|i| i["ip"].as_str().or(i["hostname"].as_str()))
                 .filter(|address| !address.is_empty())
                 .collect();
-            let all: Vec<&str> = balancer.into_iter().chain(external).collect();
-            if all.is_empty() { "<pending>".to_owned() } else { all.join(",") }
+            let addresses: Vec<&str> = balancer.into_iter().chain(external).collect();
+            if addresses.is_empty() { "<pending>".to_owned() } else { addresses.join(",") }
         }
         "ExternalName" => cells::str(service, "spec.externalName").to_owned(),
         _ => "<unknown>".to_owned(),
@@ -119,41 +119,42 @@ fn ports(service: &Value) -> String {
 /// Applies a Service's defaults.
 pub(crate) fn defaults(service: &mut Object) {
     let Some(spec) = ensure(service, "spec") else { return };
-    empty(spec, "sessionAffinity", "None");
+    set_if_empty(spec, "sessionAffinity", "None");
     match text(spec, "sessionAffinity") {
         "None" => {
             spec.remove("sessionAffinityConfig");
         }
         "ClientIP" => {
-            let set = spec.get("sessionAffinityConfig").is_some_and(|c| !c["clientIP"]["timeoutSeconds"].is_null());
-            if !set {
+            let has_timeout =
+                spec.get("sessionAffinityConfig").is_some_and(|c| !c["clientIP"]["timeoutSeconds"].is_null());
+            if !has_timeout {
                 spec.insert("sessionAffinityConfig".to_owned(), json!({"clientIP": {"timeoutSeconds": 10800}}));
             }
         }
         _ => {}
     }
-    empty(spec, "type", "ClusterIP");
+    set_if_empty(spec, "type", "ClusterIP");
     for port in items(spec, "ports") {
-        empty(port, "protocol", "TCP");
+        set_if_empty(port, "protocol", "TCP");
         if let Some(number) = port.get("port").cloned() {
-            empty(port, "targetPort", number);
+            set_if_empty(port, "targetPort", number);
         }
     }
     let ty = text(spec, "type").to_owned();
     let external_ips = spec.get("externalIPs").and_then(Value::as_array).is_some_and(|ips| !ips.is_empty());
     let external = matches!(ty.as_str(), "NodePort" | "LoadBalancer") || (ty == "ClusterIP" && external_ips);
     if external {
-        empty(spec, "externalTrafficPolicy", "Cluster");
+        set_if_empty(spec, "externalTrafficPolicy", "Cluster");
     }
     if matches!(ty.as_str(), "NodePort" | "LoadBalancer" | "ClusterIP") {
-        absent(spec, "internalTrafficPolicy", "Cluster");
+        set_if_absent(spec, "internalTrafficPolicy", "Cluster");
     }
     if ty == "LoadBalancer" {
-        absent(spec, "allocateLoadBalancerNodePorts", true);
+        set_if_absent(spec, "allocateLoadBalancerNodePorts", true);
         if let Some(balancer) = object(service, "status").and_then(|s| object(s, "loadBalancer")) {
             for ingress in items(balancer, "ingress") {
                 if !text(ingress, "ip").is_empty() {
-                    absent(ingress, "ipMode", "VIP");
+                    set_if_absent(ingress, "ipMode", "VIP");
                 }
             }
         }

@@ -9,7 +9,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use crate::check::{Node, in_order};
+use crate::check::{Node, go_json_object};
 use crate::{ip, metadata};
 
 const ONLY_LOAD_BALANCER: &str = "may only be used when `type` is 'LoadBalancer'";
@@ -18,8 +18,8 @@ const MAX_AFFINITY_SECONDS: i64 = 86400;
 
 /// Validates a new or updated Service.
 pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(service, "spec");
-    topology_mode(&Node::of(service, "metadata").get("annotations"), errors);
+    let spec = Node::field(service, "spec");
+    topology_mode(&Node::field(service, "metadata").get("annotations"), errors);
     let ty = spec.str("type");
     let ips: Vec<&str> = spec.list("clusterIPs").iter().map(Node::text).collect();
     let headless = ips == ["None"];
@@ -41,9 +41,9 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
         cluster_ips(&spec, headless, errors);
     }
     for address in spec.list("externalIPs") {
-        let wrong = ip::address(&address.path, address.text());
-        let is_valid = wrong.is_empty();
-        errors.extend(wrong);
+        let ip_errors = ip::address(&address.path, address.text());
+        let is_valid = ip_errors.is_empty();
+        errors.extend(ip_errors);
         if is_valid {
             endpoint_ip(address.text(), &address.path, errors);
         }
@@ -60,7 +60,7 @@ pub(super) fn validate(service: &Value, errors: &mut ErrorList) {
             errors.push(field::required(&Path::new("allocateLoadBalancerNodePorts"), ""));
         }
         if spec.has("loadBalancerClass") {
-            spec.named("loadBalancerClass", names::is_qualified_name, errors);
+            spec.check_name("loadBalancerClass", names::is_qualified_name, errors);
         }
     }
     traffic(&spec, ty, errors);
@@ -71,16 +71,16 @@ fn topology_mode(annotations: &Node<'_>, errors: &mut ErrorList) {
     const MODE: &str = "service.kubernetes.io/topology-mode";
     const HINTS: &str = "service.kubernetes.io/topology-aware-hints";
     if annotations.has(MODE) && annotations.has(HINTS) && annotations.str(MODE) != annotations.str(HINTS) {
-        let why = format!("must match annotations[{HINTS}] when both are specified");
-        errors.push(field::invalid(&annotations.path.key(MODE), annotations.str(MODE), why));
+        let detail = format!("must match annotations[{HINTS}] when both are specified");
+        errors.push(field::invalid(&annotations.path.key(MODE), annotations.str(MODE), detail));
     }
 }
 
 fn external_name(spec: &Node<'_>, errors: &mut ErrorList) {
-    let why = "may not be set for ExternalName services";
+    let detail = "may not be set for ExternalName services";
     for key in ["clusterIPs", "ipFamilies", "ipFamilyPolicy"] {
         if !spec.is_empty(key) {
-            errors.push(field::forbidden(&spec.path.child(key), why));
+            errors.push(field::forbidden(&spec.path.child(key), detail));
         }
     }
     let name = spec.str("externalName");
@@ -103,7 +103,7 @@ fn ports(spec: &Node<'_>, errors: &mut ErrorList) {
                 port.required("name", errors);
             }
         } else {
-            port.named("name", names::is_dns1123_label, errors);
+            port.check_name("name", names::is_dns1123_label, errors);
             if seen.contains(&name) {
                 errors.push(field::duplicate(&port.path.child("name"), name));
             }
@@ -113,11 +113,11 @@ fn ports(spec: &Node<'_>, errors: &mut ErrorList) {
         port.required_one_of("protocol", &["SCTP", "TCP", "UDP"], errors);
         let target = port.get("targetPort");
         match target.value.as_str() {
-            Some(_) => target.is_named(names::is_port_name, errors),
+            Some(_) => target.check_as_name(names::is_port_name, errors),
             None => port.port_number("targetPort", errors),
         }
         if port.has("appProtocol") {
-            port.named("appProtocol", names::is_qualified_name, errors);
+            port.check_name("appProtocol", names::is_qualified_name, errors);
         }
     }
 }
@@ -129,7 +129,7 @@ fn port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
             errors.push(field::forbidden(&port.path.child("nodePort"), "may not be used when `type` is 'ClusterIP'"));
         }
     }
-    let (mut node_ports, mut own) = (HashSet::new(), HashSet::new());
+    let (mut node_ports, mut service_ports) = (HashSet::new(), HashSet::new());
     for port in ports.iter().filter(|p| p.int("nodePort") != 0) {
         let key = (port.str("protocol"), port.int("nodePort"));
         if node_ports.contains(&key) {
@@ -139,8 +139,8 @@ fn port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
     }
     for port in &ports {
         let key = (port.str("protocol"), port.int("port"));
-        if own.contains(&key) {
-            let shown = in_order([
+        if service_ports.contains(&key) {
+            let formatted = go_json_object([
                 ("Name", "\"\"".to_owned()),
                 ("Protocol", go::json(&key.0.into())),
                 ("AppProtocol", "null".to_owned()),
@@ -148,9 +148,9 @@ fn port_numbers(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
                 ("TargetPort", "0".to_owned()),
                 ("NodePort", "0".to_owned()),
             ]);
-            errors.push(field::duplicate(&port.path, port.value).showing(shown));
+            errors.push(field::duplicate(&port.path, port.value).with_formatted_value(formatted));
         }
-        own.insert(key);
+        service_ports.insert(key);
     }
 }
 
@@ -163,8 +163,8 @@ fn affinity(spec: &Node<'_>, errors: &mut ErrorList) {
             match timeout.value.as_i64() {
                 None => errors.push(field::required(&config.path, "when session affinity type is ClientIP")),
                 Some(seconds) if seconds <= 0 || seconds > MAX_AFFINITY_SECONDS => {
-                    let why = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
-                    errors.push(field::invalid(&timeout.path, &seconds, why));
+                    let detail = format!("must be greater than 0 and less than {MAX_AFFINITY_SECONDS}");
+                    errors.push(field::invalid(&timeout.path, &seconds, detail));
                 }
                 Some(_) => {}
             }
@@ -196,23 +196,23 @@ fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
         }
     }
     spec.one_of("ipFamilyPolicy", &["PreferDualStack", "RequireDualStack", "SingleStack"], errors);
-    let mut broken = false;
+    let mut has_invalid = false;
     for (i, address) in ips.iter().enumerate() {
         if i == 0 && address.text() == "None" {
             if ips.len() > 1 {
-                broken = true;
+                has_invalid = true;
                 spec.invalid("clusterIPs", "'None' must be the first and only value", errors);
             }
             continue;
         }
-        let wrong = ip::address(&address.path, address.text());
-        broken |= !wrong.is_empty();
-        errors.extend(wrong);
+        let ip_errors = ip::address(&address.path, address.text());
+        has_invalid |= !ip_errors.is_empty();
+        errors.extend(ip_errors);
     }
     if ips.len() > 2 {
         spec.invalid("clusterIPs", "may only hold up to 2 values", errors);
     }
-    if broken || headless {
+    if has_invalid || headless {
         return;
     }
     let is_v6 = |node: &Node<'_>| node.text().parse::<IpAddr>().is_ok_and(|ip| ip.is_ipv6());
@@ -220,10 +220,10 @@ fn cluster_ips(spec: &Node<'_>, headless: bool, errors: &mut ErrorList) {
         spec.invalid("clusterIPs", "may specify no more than one IP for each IP family", errors);
     }
     for (i, (address, family)) in ips.iter().zip(&families).enumerate() {
-        let wanted = family.text();
-        if matches!(wanted, "IPv4" | "IPv6") && (wanted == "IPv6") != is_v6(address) {
-            let why = format!("expected an {wanted} value as indicated by `ipFamilies[{i}]`");
-            errors.push(field::invalid(&address.path, address.text(), why));
+        let expected = family.text();
+        if matches!(expected, "IPv4" | "IPv6") && (expected == "IPv6") != is_v6(address) {
+            let detail = format!("expected an {expected} value as indicated by `ipFamilies[{i}]`");
+            errors.push(field::invalid(&address.path, address.text(), detail));
         }
     }
 }
@@ -234,23 +234,23 @@ pub(crate) fn endpoint_ip(text: &str, at: &Path, errors: &mut ErrorList) {
         errors.push(field::invalid(at, text, "must be a valid IP address"));
         return;
     };
-    let mut wrong = |is: bool, why: &str| {
-        if is {
-            errors.push(field::invalid(at, text, why));
+    let mut invalid_if = |condition: bool, detail: &str| {
+        if condition {
+            errors.push(field::invalid(at, text, detail));
         }
     };
-    wrong(ip.is_unspecified(), &format!("may not be unspecified ({text})"));
-    wrong(ip.is_loopback(), "may not be in the loopback range (127.0.0.0/8, ::1/128)");
+    invalid_if(ip.is_unspecified(), &format!("may not be unspecified ({text})"));
+    invalid_if(ip.is_loopback(), "may not be in the loopback range (127.0.0.0/8, ::1/128)");
     let link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
     };
-    wrong(link_local, "may not be in the link-local range (169.254.0.0/16, fe80::/10)");
+    invalid_if(link_local, "may not be in the link-local range (169.254.0.0/16, fe80::/10)");
     let link_local_multicast = match ip {
         IpAddr::V4(ip) => ip.octets()[..3] == [224, 0, 0],
         IpAddr::V6(ip) => ip.segments()[0] & 0xff0f == 0xff02,
     };
-    wrong(link_local_multicast, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)");
+    invalid_if(link_local_multicast, "may not be in the link-local multicast range (224.0.0.0/24, ff02::/10)");
 }
 
 fn source_ranges(service: &Value, spec: &Node<'_>, errors: &mut ErrorList) {
@@ -287,8 +287,8 @@ fn traffic(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
             spec.port_number("healthCheckNodePort", errors);
         }
     } else if spec.int("healthCheckNodePort") != 0 {
-        let why = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
-        spec.invalid("healthCheckNodePort", why, errors);
+        let detail = "may only be set when `type` is 'LoadBalancer' and `externalTrafficPolicy` is 'Local'";
+        spec.invalid("healthCheckNodePort", detail, errors);
     }
     if spec.has("internalTrafficPolicy") {
         spec.one_of("internalTrafficPolicy", &["Cluster", "Local"], errors);
@@ -300,42 +300,49 @@ fn traffic(spec: &Node<'_>, ty: &str, errors: &mut ErrorList) {
 
 /// Validates an update.
 pub(super) fn update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let annotated = old["metadata"]["annotations"][SOURCE_RANGES].as_str().unwrap_or_default();
-    let had = ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| Node::of(old, "spec").list(key));
-    ip::tolerate(had.iter().flatten().map(Node::text).chain(annotated.split(',')).map(str::trim), errors);
-    let (new, old) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    let balancer = |spec: &Node<'_>| spec.str("type") == "LoadBalancer";
-    if balancer(&new) && balancer(&old) && new.get("loadBalancerClass").value != old.get("loadBalancerClass").value {
+    let annotation = old["metadata"]["annotations"][SOURCE_RANGES].as_str().unwrap_or_default();
+    let old_addresses =
+        ["clusterIPs", "externalIPs", "loadBalancerSourceRanges"].map(|key| Node::field(old, "spec").list(key));
+    ip::tolerate(old_addresses.iter().flatten().map(Node::text).chain(annotation.split(',')).map(str::trim), errors);
+    let (new, old) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let is_balancer = |spec: &Node<'_>| spec.str("type") == "LoadBalancer";
+    if is_balancer(&new)
+        && is_balancer(&old)
+        && new.get("loadBalancerClass").value != old.get("loadBalancerClass").value
+    {
         new.invalid("loadBalancerClass", "may not change once set", errors);
     }
-    let checked = |spec: &Node<'_>| balancer(spec) && spec.str("externalTrafficPolicy") == "Local";
-    if checked(&new) && checked(&old) && new.int("healthCheckNodePort") != old.int("healthCheckNodePort") {
+    let needs_health_check = |spec: &Node<'_>| is_balancer(spec) && spec.str("externalTrafficPolicy") == "Local";
+    if needs_health_check(&new)
+        && needs_health_check(&old)
+        && new.int("healthCheckNodePort") != old.int("healthCheckNodePort")
+    {
         errors.push(field::forbidden(&new.path.child("healthCheckNodePort"), "field is immutable"));
     }
     if old.str("type") == "ExternalName" || new.str("type") == "ExternalName" {
         return;
     }
-    primary(&new, &old, "clusterIPs", errors);
+    immutable_primary(&new, &old, "clusterIPs", errors);
     if new.str("clusterIP") != "None" && old.str("clusterIP") != "None" {
-        primary(&new, &old, "ipFamilies", errors);
+        immutable_primary(&new, &old, "ipFamilies", errors);
     }
 }
 
 /// The primary entry is immutable. The secondary may be added or removed along with the policy.
-fn primary(new: &Node<'_>, old: &Node<'_>, list: &str, errors: &mut ErrorList) {
-    let (is, was) = (new.list(list), old.list(list));
-    let (Some(first), Some(had)) = (is.first(), was.first()) else { return };
-    let second_changed = is.len() == 2 && was.len() == 2 && is[1].value != was[1].value;
-    if first.value != had.value || second_changed {
-        let at = if first.value == had.value { &is[1].path } else { &first.path };
+fn immutable_primary(new: &Node<'_>, old: &Node<'_>, list: &str, errors: &mut ErrorList) {
+    let (entries, old_entries) = (new.list(list), old.list(list));
+    let (Some(first), Some(old_first)) = (entries.first(), old_entries.first()) else { return };
+    let second_changed = entries.len() == 2 && old_entries.len() == 2 && entries[1].value != old_entries[1].value;
+    if first.value != old_first.value || second_changed {
+        let at = if first.value == old_first.value { &entries[1].path } else { &first.path };
         errors.push(field::invalid(at, new.get(list).value, "may not change once set"));
-    } else if is.len() < was.len() && new.str("ipFamilyPolicy") != "SingleStack" {
-        let why = "must be set to 'SingleStack' when releasing the secondary";
-        let what = if list == "clusterIPs" { "cluster IP" } else { "ipFamily" };
+    } else if entries.len() < old_entries.len() && new.str("ipFamilyPolicy") != "SingleStack" {
+        let detail = "must be set to 'SingleStack' when releasing the secondary";
+        let noun = if list == "clusterIPs" { "cluster IP" } else { "ipFamily" };
         errors.push(field::invalid(
             &new.path.child("ipFamilyPolicy"),
             new.str("ipFamilyPolicy"),
-            format!("{why} {what}"),
+            format!("{detail} {noun}"),
         ));
     }
 }

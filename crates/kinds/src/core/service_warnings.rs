@@ -6,13 +6,13 @@ use crate::check::Node;
 use crate::ip;
 
 /// Warnings about a Service.
-pub(super) fn of(service: &Value) -> Vec<String> {
-    let spec = Node::of(service, "spec");
+pub(super) fn for_service(service: &Value) -> Vec<String> {
+    let spec = Node::field(service, "spec");
     let ty = spec.str("type");
     let headless = ty == "ClusterIP" && spec.str("clusterIP") == "None";
     let external = !spec.is_empty("externalIPs");
     let topology = service["metadata"]["annotations"].get("service.kubernetes.io/topology-aware-hints").is_some();
-    let expected = [
+    let candidates = [
         (
             topology,
             "annotation service.kubernetes.io/topology-aware-hints is deprecated, please use \
@@ -36,7 +36,7 @@ pub(super) fn of(service: &Value) -> Vec<String> {
         ),
     ];
     let mut warnings: Vec<String> =
-        expected.into_iter().filter(|(is, _)| *is).map(|(_, text)| text.to_owned()).collect();
+        candidates.into_iter().filter(|(applies, _)| *applies).map(|(_, text)| text.to_owned()).collect();
     let addresses = [spec.list("clusterIPs"), spec.list("externalIPs"), vec![spec.get("loadBalancerIP")]];
     warnings.extend(addresses.iter().flatten().filter_map(ip::address_warning));
     warnings.extend(spec.list("loadBalancerSourceRanges").iter().flat_map(ip::range_warnings));
@@ -55,14 +55,14 @@ mod tests {
             "type": "ClusterIP", "clusterIP": "None", "sessionAffinity": "ClientIP", "externalIPs": ["192.0.2.1"],
         }});
         assert_eq!(
-            of(&headless),
+            for_service(&headless),
             [
                 "spec.externalIPs is ignored for headless services",
                 "spec.SessionAffinity is ignored for headless services",
             ]
         );
-        let plain = json!({"spec": {"type": "ClusterIP", "clusterIP": "10.0.0.1", "externalName": "a.example"}});
-        assert_eq!(of(&plain), ["spec.externalName is ignored when spec.type is not \"ExternalName\""]);
-        assert!(of(&json!({"spec": {"type": "NodePort", "sessionAffinity": "None"}})).is_empty());
+        let cluster_ip = json!({"spec": {"type": "ClusterIP", "clusterIP": "10.0.0.1", "externalName": "a.example"}});
+        assert_eq!(for_service(&cluster_ip), ["spec.externalName is ignored when spec.type is not \"ExternalName\""]);
+        assert!(for_service(&json!({"spec": {"type": "NodePort", "sessionAffinity": "None"}})).is_empty());
     }
 }

@@ -9,26 +9,26 @@ use crate::cells;
 use crate::check::Node;
 use crate::table::{Column, NAME};
 
-const CREATED: &str = ".metadata.creationTimestamp";
+const CREATION_TIMESTAMP: &str = ".metadata.creationTimestamp";
 
 /// A column and the path of its cells.
 #[derive(Debug)]
-pub(super) struct Printed {
+pub(super) struct PrinterColumn {
     pub(super) column: Column,
     path: JsonPath,
 }
 
-// === impl Printed ===
+// === impl PrinterColumn ===
 
-impl Printed {
+impl PrinterColumn {
     /// A version's columns: the name, then its printer columns or else the age. As upstream, the list ends before a
     /// path that does not parse.
-    pub(super) fn of(version: &Node<'_>) -> Vec<Self> {
-        let given = version.list("additionalPrinterColumns");
+    pub(super) fn for_version(version: &Node<'_>) -> Vec<Self> {
+        let additional = version.list("additionalPrinterColumns");
         let mut columns = vec![(NAME.published(), ".metadata.name")];
-        columns.extend(given.iter().map(|column| (header(column), column.str("jsonPath"))));
-        if given.is_empty() {
-            columns.push((Column { ty: "date".to_owned(), ..crate::table::AGE.published() }, CREATED));
+        columns.extend(additional.iter().map(|column| (header(column), column.str("jsonPath"))));
+        if additional.is_empty() {
+            columns.push((Column { ty: "date".to_owned(), ..crate::table::AGE.published() }, CREATION_TIMESTAMP));
         }
         columns.into_iter().map_while(|(column, path)| Some(Self { column, path: JsonPath::parse(path)? })).collect()
     }
@@ -95,7 +95,7 @@ mod tests {
             (".status.conditions[0].status", "string", json!("False")),
         ] {
             let column = json!({"additionalPrinterColumns": [{"name": "c", "type": ty, "jsonPath": path}]});
-            let columns = Printed::of(&Node::root(&column));
+            let columns = PrinterColumn::for_version(&Node::root(&column));
             assert_eq!(columns[1].cell(&object, Timestamp::UNIX_EPOCH), cell, "{path}");
         }
     }

@@ -18,8 +18,8 @@ pub struct Conversion {
 
 impl Conversion {
     /// A definition's webhook; `None` if its versions differ only in name.
-    pub(super) fn of(definition: &Value) -> Option<Self> {
-        let spec = Node::of(definition, "spec");
+    pub(super) fn from_definition(definition: &Value) -> Option<Self> {
+        let spec = Node::field(definition, "spec");
         let conversion = spec.get("conversion");
         if conversion.str("strategy") != "Webhook" {
             return None;

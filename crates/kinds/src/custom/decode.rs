@@ -12,9 +12,9 @@ use crate::apiextensions::{Child, Props};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Nulls {
     /// It is dropped, as in a request body.
-    Dropped,
+    Drop,
     /// It is kept for validation to report, as in the result of an apply.
-    Kept,
+    Keep,
 }
 
 /// Decodes an object and reports the pruned fields.
@@ -44,23 +44,23 @@ impl<'a> Decoder<'a> {
     ) -> Result<(Value, Vec<String>), DecodeError> {
         self.resource(&mut value)?;
         self.prune(Some(props), &mut value, true);
-        if super::defaults::fit(props, &value) {
-            settle_nulls(Some(props), &mut value, nulls);
+        if super::defaults::within_budget(props, &value) {
+            resolve_nulls(Some(props), &mut value, nulls);
         }
         self.embedded(props, &mut value)?;
         self.unknown.sort();
         Ok((value, self.unknown))
     }
 
-    fn below<T>(&mut self, step: std::fmt::Arguments<'_>, work: impl FnOnce(&mut Self) -> T) -> T {
-        let before = self.path.len();
-        self.path.push_str(&step.to_string());
-        let done = work(self);
-        self.path.truncate(before);
-        done
+    fn with_segment<T>(&mut self, segment: std::fmt::Arguments<'_>, f: impl FnOnce(&mut Self) -> T) -> T {
+        let len = self.path.len();
+        self.path.push_str(&segment.to_string());
+        let result = f(self);
+        self.path.truncate(len);
+        result
     }
 
-    fn drop(&mut self, key: &str) {
+    fn record_unknown(&mut self, key: &str) {
         if self.strictness == Strictness::Report {
             let path = format!("{}.{key}", self.path);
             self.unknown.push(format!("unknown field \"{}\"", path.trim_start_matches('.')));
@@ -69,11 +69,11 @@ impl<'a> Decoder<'a> {
 
     /// Prunes unknown fields. Without a schema every field is unknown.
     fn prune(&mut self, props: Option<&Props>, value: &mut Value, is_root: bool) {
-        let keeps = props.is_some_and(|props| props.preserves());
-        self.prune_or_keep(props, value, keeps, is_root);
+        let preserves = props.is_some_and(|props| props.preserves_unknown_fields());
+        self.prune_or_preserve(props, value, preserves, is_root);
     }
 
-    fn prune_or_keep(&mut self, props: Option<&Props>, value: &mut Value, keeps: bool, is_root: bool) {
+    fn prune_or_preserve(&mut self, props: Option<&Props>, value: &mut Value, preserves: bool, is_root: bool) {
         match value {
             Value::Object(map) => {
                 let is_resource = is_root || props.is_some_and(|props| props.embedded);
@@ -83,12 +83,12 @@ impl<'a> Decoder<'a> {
                     }
                     match props.and_then(|props| props.child(key)) {
                         Some(child) => {
-                            self.below(format_args!(".{key}"), |this| this.prune(child.props(), value, false));
+                            self.with_segment(format_args!(".{key}"), |this| this.prune(child.props(), value, false));
                             true
                         }
-                        None if keeps => true,
+                        None if preserves => true,
                         None => {
-                            self.drop(key);
+                            self.record_unknown(key);
                             false
                         }
                     }
@@ -96,12 +96,14 @@ impl<'a> Decoder<'a> {
             }
             Value::Array(items) => {
                 let item = props.and_then(Props::item);
-                if keeps && item.is_none() {
+                if preserves && item.is_none() {
                     return;
                 }
                 for (index, value) in items.iter_mut().enumerate() {
-                    let keeps = keeps || item.is_some_and(|item| item.preserves());
-                    self.below(format_args!("[{index}]"), |this| this.prune_or_keep(item, value, keeps, false));
+                    let preserves = preserves || item.is_some_and(|item| item.preserves_unknown_fields());
+                    self.with_segment(format_args!("[{index}]"), |this| {
+                        this.prune_or_preserve(item, value, preserves, false)
+                    });
                 }
             }
             _ => {}
@@ -116,15 +118,15 @@ impl<'a> Decoder<'a> {
         match value {
             Value::Object(map) => {
                 for (key, value) in map {
-                    if let Some(Child::Known(child)) = props.child(key) {
-                        self.below(format_args!(".{key}"), |this| this.embedded(child, value))?;
+                    if let Some(Child::Schema(child)) = props.child(key) {
+                        self.with_segment(format_args!(".{key}"), |this| this.embedded(child, value))?;
                     }
                 }
             }
             Value::Array(items) => {
                 let Some(item) = props.item() else { return Ok(()) };
                 for (index, value) in items.iter_mut().enumerate() {
-                    self.below(format_args!("[{index}]"), |this| this.embedded(item, value))?;
+                    self.with_segment(format_args!("[{index}]"), |this| this.embedded(item, value))?;
                 }
             }
             _ => {}
@@ -137,8 +139,8 @@ impl<'a> Decoder<'a> {
         let Some(metadata) = value.get_mut("metadata") else { return Ok(()) };
         let (decoded, unknown) = normalise(self.schema, self.metadata, metadata.take(), self.strictness)?;
         *metadata = decoded;
-        let place = format!("{}.metadata", self.path);
-        let prefix = format!("unknown field \"{}.", place.trim_start_matches('.'));
+        let path = format!("{}.metadata", self.path);
+        let prefix = format!("unknown field \"{}.", path.trim_start_matches('.'));
         self.unknown.extend(unknown.iter().map(|text| text.replacen("unknown field \"", &prefix, 1)));
         Ok(())
     }
@@ -146,29 +148,29 @@ impl<'a> Decoder<'a> {
 
 /// A null is kept if the schema allows it, and otherwise defaulted or dropped. In a list it is kept and fails
 /// validation.
-fn settle_nulls(props: Option<&Props>, value: &mut Value, nulls: Nulls) {
-    let replaced = |props: Option<&Props>, value: &mut Value| match props {
+fn resolve_nulls(props: Option<&Props>, value: &mut Value, nulls: Nulls) {
+    let resolve = |props: Option<&Props>, value: &mut Value| match props {
         Some(props) if value.is_null() && !props.nullable => match &props.default {
             Some(default) => {
                 *value = default.clone();
                 true
             }
-            None => nulls == Nulls::Kept,
+            None => nulls == Nulls::Keep,
         },
         _ => true,
     };
     match value {
         Value::Object(map) => map.retain(|key, value| {
             let child = props.and_then(|props| props.child(key)).and_then(Child::props);
-            let stays = replaced(child, value);
-            settle_nulls(child, value, nulls);
-            stays
+            let retain = resolve(child, value);
+            resolve_nulls(child, value, nulls);
+            retain
         }),
         Value::Array(items) => {
             let item = props.and_then(Props::item);
             for value in items {
-                replaced(item, value);
-                settle_nulls(item, value, nulls);
+                resolve(item, value);
+                resolve_nulls(item, value, nulls);
             }
         }
         _ => {}

@@ -1,7 +1,7 @@
 //! Limits the size of an object after defaulting.
 //!
-//! A default is copied into every list item, so a small object can expand to gigabytes. Such an object is not defaulted and
-//! cannot be written. If a later change of its definition causes this, it is served as stored and can be deleted.
+//! A default is copied into every list item, so a small object can expand to gigabytes. Such an object is not defaulted
+//! and cannot be written. If a later change of its definition causes this, it is served as stored and can be deleted.
 
 use serde_json::Value;
 use trireme_machinery::field;
@@ -13,12 +13,12 @@ use crate::apiextensions::{Child, Props};
 /// The bytes that defaults may add, which equals the maximum request size.
 const MAX_DEFAULTED_BYTES: usize = 3 << 20;
 /// The overhead counted per value, in addition to its text.
-const VALUE: usize = 8;
+const VALUE_OVERHEAD: usize = 8;
 
 impl Custom {
-    /// Whether an object has room for its defaults.
-    pub(crate) fn may_default(&self, object: &Value) -> bool {
-        fit(&self.props, object)
+    /// Whether an object's defaults are within the size limit.
+    pub(crate) fn can_default(&self, object: &Value) -> bool {
+        within_budget(&self.props, object)
     }
 
     /// The error for an object that was too large to default, unless only its metadata differs from `old`.
@@ -29,52 +29,52 @@ impl Custom {
         fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
             object.as_object().into_iter().flatten().filter(|(name, _)| *name != "metadata")
         }
-        let is_sound = self.may_default(object) || old.is_some_and(|old| content(old).eq(content(object)));
-        (!is_sound).then(|| {
+        let is_allowed = self.can_default(object) || old.is_some_and(|old| content(old).eq(content(object)));
+        (!is_allowed).then(|| {
             field::forbidden(&Path::nil(), format!("defaults may not add more than {MAX_DEFAULTED_BYTES} bytes"))
         })
     }
 }
 
 /// Whether all defaults that an object lacks fit into the [`MAX_DEFAULTED_BYTES`].
-pub(super) fn fit(props: &Props, object: &Value) -> bool {
-    room_left(props, object, MAX_DEFAULTED_BYTES).is_some()
+pub(super) fn within_budget(props: &Props, object: &Value) -> bool {
+    remaining_budget(props, object, MAX_DEFAULTED_BYTES).is_some()
 }
 
-/// The remaining `room` after a value is defaulted.
-fn room_left(props: &Props, value: &Value, room: usize) -> Option<usize> {
+/// The remaining `budget` after a value is defaulted.
+fn remaining_budget(props: &Props, value: &Value, budget: usize) -> Option<usize> {
     match value {
-        Value::Null if !props.nullable => with_default(props, "", room),
+        Value::Null if !props.nullable => with_default(props, "", budget),
         Value::Array(items) => match props.item() {
-            Some(item) => items.iter().try_fold(room, |room, value| room_left(item, value, room)),
-            None => Some(room),
+            Some(item) => items.iter().try_fold(budget, |budget, value| remaining_budget(item, value, budget)),
+            None => Some(budget),
         },
         Value::Object(fields) => {
             let mut absent =
                 props.properties.iter().filter(|(name, field)| field.default.is_some() && !fields.contains_key(*name));
-            let room = absent.try_fold(room, |room, (name, field)| with_default(field, name, room))?;
-            let mut given =
+            let budget = absent.try_fold(budget, |budget, (name, field)| with_default(field, name, budget))?;
+            let mut present =
                 fields.iter().filter_map(|(name, value)| Some((props.child(name).and_then(Child::props)?, value)));
-            given.try_fold(room, |room, (field, value)| room_left(field, value, room))
+            present.try_fold(budget, |budget, (field, value)| remaining_budget(field, value, budget))
         }
-        _ => Some(room),
+        _ => Some(budget),
     }
 }
 
-/// The same for a default that is inserted under `name`, which is itself defaulted.
-fn with_default(props: &Props, name: &str, room: usize) -> Option<usize> {
-    let Some(default) = props.default.as_ref().filter(|default| !default.is_null()) else { return Some(room) };
-    room_left(props, default, room.checked_sub(name.len() + size(default))?)
+/// Like [`remaining_budget`], for a default that is inserted under `name` and is itself defaulted.
+fn with_default(props: &Props, name: &str, budget: usize) -> Option<usize> {
+    let Some(default) = props.default.as_ref().filter(|default| !default.is_null()) else { return Some(budget) };
+    remaining_budget(props, default, budget.checked_sub(name.len() + size(default))?)
 }
 
 fn size(value: &Value) -> usize {
-    let within = match value {
+    let content_size = match value {
         Value::String(text) => text.len(),
         Value::Array(items) => items.iter().map(size).sum(),
         Value::Object(fields) => fields.iter().map(|(name, value)| name.len() + size(value)).sum(),
         _ => 0,
     };
-    VALUE + within
+    VALUE_OVERHEAD + content_size
 }
 
 #[cfg(test)]
@@ -84,10 +84,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn defaults_within_defaults_count() {
+    fn nested_defaults_count_toward_the_budget() {
         let fits = |levels: usize| {
             let doubled = |inner, _| json!({"properties": {"a": {"items": inner, "default": [{}, {}]}}});
-            fit(&serde_json::from_value((0..levels).fold(json!({}), doubled)).unwrap(), &json!({}))
+            within_budget(&serde_json::from_value((0..levels).fold(json!({}), doubled)).unwrap(), &json!({}))
         };
         assert!(fits(10) && !fits(20));
     }

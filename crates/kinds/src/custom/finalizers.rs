@@ -10,20 +10,20 @@ const STANDARD: [&str; 3] = ["foregroundDeletion", "kubernetes", "orphan"];
 
 /// Warnings for the finalizers that `old` does not have.
 pub(super) fn warnings(object: &Value, old: Option<&Value>) -> Vec<String> {
-    let known: BTreeSet<&str> = old.into_iter().flat_map(meta::finalizers).collect();
-    let new: BTreeSet<&str> = meta::finalizers(object).filter(|name| !known.contains(name)).collect();
-    new.into_iter().flat_map(odd).collect()
+    let existing: BTreeSet<&str> = old.into_iter().flat_map(meta::finalizers).collect();
+    let new: BTreeSet<&str> = meta::finalizers(object).filter(|name| !existing.contains(name)).collect();
+    new.into_iter().flat_map(name_warnings).collect()
 }
 
-fn odd(name: &str) -> Vec<String> {
-    let mut why = names::is_qualified_name(name);
+fn name_warnings(name: &str) -> Vec<String> {
+    let mut messages = names::is_qualified_name(name);
     if !name.contains('/') && !STANDARD.contains(&name) {
         let path = if name.contains('.') { " including a path (/)" } else { "" };
-        why.push(format!(
+        messages.push(format!(
             "prefer a domain-qualified finalizer name{path} to avoid accidental conflicts with other finalizer writers"
         ));
     }
-    why.into_iter().map(|why| format!("metadata.finalizers: {}: {why}", go::quote(name))).collect()
+    messages.into_iter().map(|message| format!("metadata.finalizers: {}: {message}", go::quote(name))).collect()
 }
 
 #[cfg(test)]
@@ -34,19 +34,19 @@ mod tests {
 
     /// The messages are those of upstream's `validateKubeFinalizerName`.
     #[test]
-    fn names_without_a_domain_are_warned_of_once() {
+    fn warns_once_about_unqualified_names() {
         let object = |finalizers: &[&str]| json!({"metadata": {"finalizers": finalizers}});
         let good = object(&["orphan", "example.com/mine"]);
         assert_eq!(warnings(&good, None), Vec::<String>::new());
-        let why = "to avoid accidental conflicts with other finalizer writers";
-        let odd = object(&["mine", "example.com"]);
+        let suffix = "to avoid accidental conflicts with other finalizer writers";
+        let unqualified = object(&["mine", "example.com"]);
         let expected = [
             format!(
-                "metadata.finalizers: \"example.com\": prefer a domain-qualified finalizer name including a path (/) {why}"
+                "metadata.finalizers: \"example.com\": prefer a domain-qualified finalizer name including a path (/) {suffix}"
             ),
-            format!("metadata.finalizers: \"mine\": prefer a domain-qualified finalizer name {why}"),
+            format!("metadata.finalizers: \"mine\": prefer a domain-qualified finalizer name {suffix}"),
         ];
-        assert_eq!(warnings(&odd, Some(&good)), expected);
-        assert_eq!(warnings(&odd, Some(&odd)), Vec::<String>::new());
+        assert_eq!(warnings(&unqualified, Some(&good)), expected);
+        assert_eq!(warnings(&unqualified, Some(&unqualified)), Vec::<String>::new());
     }
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 use trireme_machinery::path::Path;
 
-use super::columns::Printed;
+use super::columns::PrinterColumn;
 use super::{Custom, finalizers, lists, scale};
 use crate::ScalePaths;
 use crate::apiextensions::{Rules, embedded, values};
@@ -19,7 +19,7 @@ use crate::table::Column;
 #[derive(Debug)]
 pub(super) struct CustomResource {
     custom: Arc<Custom>,
-    columns: Vec<Printed>,
+    columns: Vec<PrinterColumn>,
     /// The paths that field selectors may use, without the leading dot.
     selectable: Vec<String>,
     has_status: bool,
@@ -35,7 +35,7 @@ impl CustomResource {
         Self {
             rules: OnceLock::new(),
             custom,
-            columns: Printed::of(version),
+            columns: PrinterColumn::for_version(version),
             selectable: version.list("selectableFields").iter().map(path).collect(),
             has_status,
             scale: scale::paths(version),
@@ -56,8 +56,8 @@ impl CustomResource {
             errors.extend(scale::validate_status(paths, object));
         }
         embedded::validate(props, object, &root, &mut errors);
-        errors.extend(self.twice(object, old));
-        errors.extend(self.broken(object, old, &errors, ctx));
+        errors.extend(self.duplicate_errors(object, old));
+        errors.extend(self.rule_violations(object, old, &errors, ctx));
         errors
     }
 
@@ -66,7 +66,7 @@ impl CustomResource {
         Strategy::new(move |new, old, ctx| self.check_status(new, old, ctx))
             .never_owns(&["spec"])
             .never_owns(&["metadata"])
-            .prepared_by(only_status)
+            .with_prepare(reset_all_but_status)
     }
 
     fn check_status(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
@@ -77,13 +77,13 @@ impl CustomResource {
         if let Some(paths) = &self.scale {
             errors.extend(scale::validate_status(paths, new));
         }
-        errors.extend(self.twice(new, Some(old)));
-        errors.extend(self.broken(new, Some(old), &errors, ctx));
+        errors.extend(self.duplicate_errors(new, Some(old)));
+        errors.extend(self.rule_violations(new, Some(old), &errors, ctx));
         errors
     }
 
     /// Errors for duplicates in sets and map lists; none if the old object already had duplicates.
-    fn twice(&self, object: &Value, old: Option<&Value>) -> ErrorList {
+    fn duplicate_errors(&self, object: &Value, old: Option<&Value>) -> ErrorList {
         let find = |object: &Value| {
             let mut errors = ErrorList::new();
             lists::validate(&self.custom.props, object, &Path::nil(), &mut errors);
@@ -95,7 +95,7 @@ impl CustomResource {
     }
 
     /// The rules that an object violates.
-    fn broken(&self, object: &Value, old: Option<&Value>, errors: &ErrorList, ctx: &Context<'_>) -> ErrorList {
+    fn rule_violations(&self, object: &Value, old: Option<&Value>, errors: &ErrorList, ctx: &Context<'_>) -> ErrorList {
         let props = &self.custom.props;
         self.rules().map(|rules| rules.check(props, object, old, errors, ctx.interrupt)).unwrap_or_default()
     }
@@ -103,13 +103,13 @@ impl CustomResource {
 
 impl Hooks for CustomResource {
     fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
-        let counts = |key: &str| match key {
+        let is_relevant = |key: &str| match key {
             "apiVersion" | "kind" | "metadata" => false,
             "status" => !self.has_status,
             _ => true,
         };
         let differs = |a: &Value, b: &Value| {
-            a.as_object().into_iter().flatten().any(|(key, value)| counts(key) && b.get(key) != Some(value))
+            a.as_object().into_iter().flatten().any(|(key, value)| is_relevant(key) && b.get(key) != Some(value))
         };
         differs(new, old) || differs(old, new)
     }
@@ -132,11 +132,11 @@ impl Hooks for CustomResource {
     }
 
     fn columns(&self) -> Vec<Column> {
-        self.columns.iter().map(|printed| printed.column.clone()).collect()
+        self.columns.iter().map(|printer| printer.column.clone()).collect()
     }
 
     fn cells(&self, object: &Value, now: Timestamp) -> Vec<Value> {
-        self.columns.iter().map(|printed| printed.cell(object, now)).collect()
+        self.columns.iter().map(|printer| printer.cell(object, now)).collect()
     }
 
     fn selectable_field_names(&self) -> Vec<&str> {
@@ -145,7 +145,7 @@ impl Hooks for CustomResource {
 }
 
 /// Takes only the status, managed fields and resource version from the request.
-fn only_status(new: &mut Value, old: &Value, _: &Context<'_>) {
+fn reset_all_but_status(new: &mut Value, old: &Value, _: &Context<'_>) {
     let requested = std::mem::replace(new, old.clone());
     reset(new, &requested, &["status"]);
     reset(new, &requested, &["metadata", "managedFields"]);

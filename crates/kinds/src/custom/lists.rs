@@ -13,20 +13,20 @@ pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
     match value {
         Value::Object(map) => {
             for (key, value) in map {
-                let Some(Child::Known(child)) = props.child(key) else { continue };
+                let Some(Child::Schema(child)) = props.child(key) else { continue };
                 let at = if props.properties.contains_key(key.as_str()) { at.child(key) } else { at.key(key) };
                 validate(child, value, &at, errors);
             }
         }
         Value::Array(items) => {
             match props.list_type.as_deref() {
-                Some("set") => once(items.iter().cloned(), at, errors),
+                Some("set") => check_unique(items.iter().cloned(), at, errors),
                 Some("map") => {
                     if let Some(index) = items.iter().position(|item| !item.is_object() && !item.is_null()) {
-                        let why = "must be an object for an array of list-type map";
-                        errors.push(field::invalid(&at.index(index), &items[index], why));
+                        let detail = "must be an object for an array of list-type map";
+                        errors.push(field::invalid(&at.index(index), &items[index], detail));
                     } else {
-                        once(items.iter().map(|item| identity(props, item)), at, errors);
+                        check_unique(items.iter().map(|item| map_key(props, item)), at, errors);
                     }
                 }
                 _ => {}
@@ -42,17 +42,17 @@ pub(super) fn validate(props: &Props, value: &Value, at: &Path, errors: &mut Err
 }
 
 /// The key that identifies an item.
-fn identity(props: &Props, item: &Value) -> Value {
-    let known = props.list_map_keys.iter().filter_map(|key| Some((key.clone(), item.get(key.as_str())?.clone())));
-    Value::Object(known.collect::<Map<_, _>>())
+fn map_key(props: &Props, item: &Value) -> Value {
+    let entries = props.list_map_keys.iter().filter_map(|key| Some((key.clone(), item.get(key.as_str())?.clone())));
+    Value::Object(entries.collect::<Map<_, _>>())
 }
 
-fn once(items: impl Iterator<Item = Value>, at: &Path, errors: &mut ErrorList) {
+fn check_unique(items: impl Iterator<Item = Value>, at: &Path, errors: &mut ErrorList) {
     let mut seen: HashMap<Value, usize> = HashMap::new();
     for (index, item) in items.enumerate() {
-        let times = seen.entry(item.clone()).or_default();
-        *times += 1;
-        if *times == 2 {
+        let count = seen.entry(item.clone()).or_default();
+        *count += 1;
+        if *count == 2 {
             errors.push(field::duplicate(&at.index(index), &item));
         }
     }

@@ -25,7 +25,7 @@ use trireme_machinery::schema::{Schema, TypeId};
 
 pub(crate) use self::decode::Nulls;
 use crate::apiextensions::Props;
-pub use crate::apiextensions::{is_established, settle};
+pub use crate::apiextensions::{compute_status, is_established};
 use crate::check::Node;
 use crate::compare_versions;
 use crate::{Kind, Registry, Rules, Subresource};
@@ -57,14 +57,14 @@ pub struct Custom {
     pub(crate) terminating: bool,
 }
 
-/// The kinds that a definition defines. Returns `None` while its names are not settled, if it cannot be parsed, or if
-/// its objects would share storage with a built-in kind. A built-in kind is never replaced.
+/// The kinds that a definition defines. Returns `None` until it is established, if it cannot be parsed, or if its
+/// objects would share storage with a built-in kind. A built-in kind is never replaced.
 #[must_use]
 pub fn define(definition: &Value) -> Option<Defined> {
     if !is_established(definition) {
         return None;
     }
-    let spec = Node::of(definition, "spec");
+    let spec = Node::field(definition, "spec");
     let versions = spec.list("versions");
     let stored = Arc::new(kind(definition, versions.iter().find(|version| version.flag("storage"))?)?);
     let builtin = Registry::builtin();
@@ -87,7 +87,7 @@ pub fn define(definition: &Value) -> Option<Defined> {
 
 /// The kind in one version.
 fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
-    let (spec, names) = (Node::of(definition, "spec"), Node::of(definition, "status").get("acceptedNames"));
+    let (spec, names) = (Node::field(definition, "spec"), Node::field(definition, "status").get("acceptedNames"));
     let (group, name) = (spec.str("group"), version.str("name"));
     let storage = spec.list("versions").iter().find(|version| version.flag("storage"))?.str("name");
     let schema = version.get("schema").get("openAPIV3Schema").value;
@@ -97,15 +97,16 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
     let custom = Arc::new(Custom {
         props,
         metadata,
-        conversion: Conversion::of(definition),
+        conversion: Conversion::from_definition(definition),
         terminating: meta::is_deleting(definition),
     });
-    let texts = |key: &str| names.list(key).iter().map(|name| name.text().to_owned()).collect();
-    let parts = version.get("subresources");
-    let (has_status, scale) = (parts.has("status"), scale::paths(version));
+    let strings = |key: &str| names.list(key).iter().map(|name| name.text().to_owned()).collect();
+    let subresources = version.get("subresources");
+    let (has_status, scale) = (subresources.has("status"), scale::paths(version));
     let subresource = |name: &str, kind| Subresource { name: name.to_owned(), kind, verbs: owned(&UPDATE_VERBS) };
-    let own = GroupVersionKind::new("", "", names.str("kind"));
-    let scaled = scale.as_ref().map(|_| subresource("scale", GroupVersionKind::new("autoscaling", "v1", "Scale")));
+    let status_gvk = GroupVersionKind::new("", "", names.str("kind"));
+    let scale_subresource =
+        scale.as_ref().map(|_| subresource("scale", GroupVersionKind::new("autoscaling", "v1", "Scale")));
     let hooks = Arc::new(hooks::CustomResource::new(custom.clone(), version, has_status));
     Some(Kind {
         group: group.to_owned(),
@@ -114,12 +115,15 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
         list_kind: names.str("listKind").to_owned(),
         plural: names.str("plural").to_owned(),
         singular: names.str("singular").to_owned(),
-        short_names: texts("shortNames"),
-        categories: texts("categories"),
+        short_names: strings("shortNames"),
+        categories: strings("categories"),
         namespaced: spec.str("scope") == "Namespaced",
         verbs: owned(&VERBS),
         deprecation: version.flag("deprecated").then(|| deprecation(&spec, version)),
-        subresources: scaled.into_iter().chain(has_status.then(|| subresource("status", own))).collect(),
+        subresources: scale_subresource
+            .into_iter()
+            .chain(has_status.then(|| subresource("status", status_gvk)))
+            .collect(),
         scale,
         storage: format!("{group}/{}", names.str("plural")),
         storage_version: format!("{group}/{storage}"),
@@ -140,7 +144,7 @@ fn kind(definition: &Value, version: &Node<'_>) -> Option<Kind> {
 
 /// The warning for a deprecated version: its own, or one that names the newest version to use instead.
 fn deprecation(spec: &Node<'_>, version: &Node<'_>) -> String {
-    if let Some(warning) = version.given("deprecationWarning") {
+    if let Some(warning) = version.get_opt("deprecationWarning") {
         return warning.text().to_owned();
     }
     let (group, name, kind) = (spec.str("group"), version.str("name"), spec.get("names").str("kind"));
@@ -177,6 +181,11 @@ impl Custom {
     }
 }
 
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use crate::apiextensions::settle;
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -206,7 +215,7 @@ mod tests {
     /// The examples from "Field pruning", "Defaulting" and "Defaulting and Nullable" in the CustomResourceDefinition
     /// documentation.
     #[test]
-    fn objects_are_pruned_defaulted_and_keep_the_nulls_they_may_have() {
+    fn prunes_defaults_and_keeps_nullable_nulls() {
         let kind = widget(json!({"type": "object", "properties": {
             "cronSpec": {"type": "string", "default": "5 0 * * *"},
             "foo": {"type": "string", "nullable": false, "default": "default"},
@@ -225,7 +234,7 @@ mod tests {
 
     /// The expected text is what Go's `encoding/json` writes for these numbers.
     #[test]
-    fn whole_floats_become_integers_wherever_they_are() {
+    fn whole_floats_become_integers() {
         let kind = widget(json!({"type": "object", "properties": {
             "defaulted": {"type": "number", "default": 3.0},
             "free": {"x-kubernetes-preserve-unknown-fields": true},
@@ -239,7 +248,7 @@ mod tests {
     }
 
     /// The validation errors for a `spec` with this schema.
-    fn mistakes(schema: Value, spec: Value) -> Vec<String> {
+    fn validation_errors(schema: Value, spec: Value) -> Vec<String> {
         let context = crate::Context::internal(jiff::Timestamp::UNIX_EPOCH);
         widget(schema).hooks.validate(&json!({"spec": spec}), &context).iter().map(ToString::to_string).collect()
     }
@@ -250,9 +259,9 @@ mod tests {
         let embedded = json!({"type": "object", "x-kubernetes-embedded-resource": true});
         let pod = |metadata: Value| json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata});
         let day = json!({"type": "string", "format": "duration", "x-kubernetes-validations": [{"rule": "self < duration('25h')"}]});
-        assert!(mistakes(embedded.clone(), pod(json!({"namespace": "a"}))).is_empty());
-        assert!(mistakes(day.clone(), json!("1d")).is_empty());
-        for (schema, spec, why) in [
+        assert!(validation_errors(embedded.clone(), pod(json!({"namespace": "a"}))).is_empty());
+        assert!(validation_errors(day.clone(), json!("1d")).is_empty());
+        for (schema, spec, expected) in [
             (json!({"type": "integer", "format": "int32"}), json!(1_i64 << 31), "integer with format int32 in spec"),
             (json!({"type": "integer"}), json!(1e19), "integer (default format) in spec"),
             (json!({"type": "number", "format": "float"}), json!(1e39), "number with format float in spec"),
@@ -266,14 +275,14 @@ mod tests {
             ),
             (embedded, pod(json!({"labels": {"a": "?"}})), r#"spec.metadata.labels: Invalid value: "?""#),
         ] {
-            let found = mistakes(schema, spec);
-            assert!(matches!(&found[..], [one] if one.contains(why)), "{why}: {found:?}");
+            let found = validation_errors(schema, spec);
+            assert!(matches!(&found[..], [error] if error.contains(expected)), "{expected}: {found:?}");
         }
     }
 
     /// Upstream's `statusStrategy` validates the lists of the whole object, unless they were already invalid.
     #[test]
-    fn a_status_has_each_of_its_conditions_once() {
+    fn status_update_rejects_new_duplicate_conditions() {
         let item = json!({"type": "object", "required": ["type"], "properties": {"type": {"type": "string"}}});
         let conditions = json!({
             "type": "array", "items": item, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["type"],

@@ -5,8 +5,8 @@ use serde_json::Value;
 /// 2^63, the first magnitude that does not fit an `i64`.
 const INTEGER_LIMIT: f64 = 9_223_372_036_854_775_808.0;
 
-/// Replaces each whole float with an integer. Go clients cannot decode `10.0` into an integer field, so a single such object would
-/// make their list requests fail.
+/// Replaces each whole float with an integer. Go clients cannot decode `10.0` into an integer field, so a single such
+/// object would make their list requests fail.
 pub(crate) fn canonicalize(value: &mut Value) {
     match value {
         Value::Number(number) if number.is_f64() => {

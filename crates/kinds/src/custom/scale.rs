@@ -11,7 +11,7 @@ use crate::check::Node;
 
 /// The scale paths of a definition's version, if it has a scale subresource.
 pub(super) fn paths(version: &Node<'_>) -> Option<ScalePaths> {
-    version.get("subresources").given("scale").map(|scale| ScalePaths {
+    version.get("subresources").get_opt("scale").map(|scale| ScalePaths {
         spec_replicas: scale.str("specReplicasPath").to_owned(),
         status_replicas: scale.str("statusReplicasPath").to_owned(),
         selector: Some(scale.str("labelSelectorPath").to_owned()).filter(|path| !path.is_empty()),
@@ -30,35 +30,35 @@ pub(super) fn validate_status(paths: &ScalePaths, object: &Value) -> impl Iterat
 }
 
 fn replicas(object: &Value, path: &str) -> Option<Error> {
-    let (number, why) = match find(object, path, "int64").map(|found| found?.as_i64()) {
-        Err(why) => (0, why),
+    let (number, detail) = match find(object, path, "int64").map(|found| found?.as_i64()) {
+        Err(detail) => (0, detail),
         Ok(Some(number)) if number < 0 => (number, "should be a non-negative integer".to_owned()),
         Ok(Some(number)) if number > i64::from(i32::MAX) => {
             (number, format!("should be less than or equal to {}", i32::MAX))
         }
         Ok(_) => return None,
     };
-    Some(field::invalid(&Path::new(path), &number, why))
+    Some(field::invalid(&Path::new(path), &number, detail))
 }
 
-/// The value at a path, if any. Fails if it does not have the `wanted` Go type, or if the path passes through a
+/// The value at a path, if any. Fails if it does not have the `expected` Go type, or if the path passes through a
 /// non-object.
-fn find<'a>(object: &'a Value, path: &str, wanted: &str) -> Result<Option<&'a Value>, String> {
-    let mistyped = |path: &str, value: &Value, wanted: &str| {
+fn find<'a>(object: &'a Value, path: &str, expected: &str) -> Result<Option<&'a Value>, String> {
+    let type_error = |path: &str, value: &Value, expected: &str| {
         format!(
-            "{path} accessor error: {} is of the type {}, expected {wanted}",
+            "{path} accessor error: {} is of the type {}, expected {expected}",
             go::sprint(value),
             go::type_name(value)
         )
     };
-    let (mut value, mut walked) = (object, String::new());
+    let (mut value, mut prefix) = (object, String::new());
     for key in path.split('.').skip(1) {
-        walked.extend([".", key]);
+        prefix.extend([".", key]);
         match value.get(key) {
             Some(found) => value = found,
             None if value.is_object() || value.is_null() => return Ok(None),
-            None => return Err(mistyped(&walked, value, "map[string]interface{}")),
+            None => return Err(type_error(&prefix, value, "map[string]interface{}")),
         }
     }
-    if go::type_name(value) == wanted { Ok(Some(value)) } else { Err(mistyped(path, value, wanted)) }
+    if go::type_name(value) == expected { Ok(Some(value)) } else { Err(type_error(path, value, expected)) }
 }

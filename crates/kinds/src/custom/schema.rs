@@ -13,9 +13,9 @@ const METADATA: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta";
 struct Builder {
     builder: SchemaBuilder,
     metadata: TypeId,
-    text: TypeId,
+    string: TypeId,
     /// The type of arbitrary values.
-    free: TypeId,
+    any: TypeId,
 }
 
 /// Returns all types for an object with this schema, the object's type and its metadata's type. `builtin` provides the
@@ -26,8 +26,8 @@ pub(super) fn types(props: &Props, name: &str, builtin: &Schema) -> (Schema, Typ
         Some(ty) => builder.import(builtin, ty),
         None => builder.reserve("", ""),
     };
-    let (text, free) = (builder.add(unnamed(Shape::String)), builder.add(unnamed(Shape::Free)));
-    let mut builder = Builder { builder, metadata, text, free };
+    let (string, any) = (builder.add(unnamed(Shape::String)), builder.add(unnamed(Shape::Free)));
+    let mut builder = Builder { builder, metadata, string, any };
     let root = builder.resource(props, name);
     (builder.builder.build(), root, metadata)
 }
@@ -45,8 +45,8 @@ impl Builder {
 
     /// An object with metadata.
     fn resource(&mut self, props: &Props, name: &str) -> TypeId {
-        let own = |field: &Field| !matches!(&*field.name, "apiVersion" | "kind" | "metadata");
-        let mut fields: Vec<Field> = [("apiVersion", self.text), ("kind", self.text), ("metadata", self.metadata)]
+        let is_regular = |field: &Field| !matches!(&*field.name, "apiVersion" | "kind" | "metadata");
+        let mut fields: Vec<Field> = [("apiVersion", self.string), ("kind", self.string), ("metadata", self.metadata)]
             .into_iter()
             .map(|(name, ty)| field(name, ty, &Props::default()))
             .collect();
@@ -54,7 +54,7 @@ impl Builder {
         if let Some(metadata) = fields.last_mut().filter(|_| !name.is_empty()) {
             metadata.presence = Presence::Always;
         }
-        fields.extend(self.fields(props).into_iter().filter(own));
+        fields.extend(self.fields(props).into_iter().filter(is_regular));
         let object = self.object(props, fields);
         self.builder.add(Type { name: name.into(), ..unnamed(Shape::Object(object)) })
     }
@@ -66,7 +66,7 @@ impl Builder {
     fn object(&self, props: &Props, fields: Vec<Field>) -> Object {
         let mut object = Object::new(fields);
         object.atomic = is_atomic(props);
-        object.rest = props.preserves().then_some(self.free);
+        object.rest = props.preserves_unknown_fields().then_some(self.any);
         object
     }
 
@@ -81,20 +81,20 @@ impl Builder {
             "number" => Shape::Double,
             "string" => Shape::String,
             "array" => {
-                let of = props.item().map_or(self.free, |item| self.ty(item));
-                Shape::List { of, kind: list_kind(props) }
+                let item = props.item().map_or(self.any, |item| self.ty(item));
+                Shape::List { of: item, kind: list_kind(props) }
             }
             "object" => match &props.additional_properties {
-                Some(Additional::Of(values)) => Shape::Map { of: self.ty(values), atomic: is_atomic(props) },
+                Some(Additional::Schema(values)) => Shape::Map { of: self.ty(values), atomic: is_atomic(props) },
                 Some(Additional::Allowed(true)) if props.properties.is_empty() => {
-                    Shape::Map { of: self.free, atomic: is_atomic(props) }
+                    Shape::Map { of: self.any, atomic: is_atomic(props) }
                 }
                 _ => {
                     let fields = self.fields(props);
                     Shape::Object(self.object(props, fields))
                 }
             },
-            _ => return self.free,
+            _ => return self.any,
         };
         self.add(shape)
     }

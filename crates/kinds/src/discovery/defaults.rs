@@ -2,10 +2,10 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::absent;
+use crate::defaults::set_if_absent;
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[("discovery.v1.EndpointPort", |o| {
-    absent(o, "name", "");
-    absent(o, "protocol", "TCP");
+    set_if_absent(o, "name", "");
+    set_if_absent(o, "protocol", "TCP");
 })];

@@ -39,8 +39,8 @@ impl Hooks for EndpointSlice {
     }
 
     fn bumps_generation(&self, new: &Value, old: &Value) -> bool {
-        let rest = |slice: &Value| ["addressType", "endpoints", "ports"].map(|key| slice[key].clone());
-        rest(new) != rest(old) || new["metadata"]["labels"] != old["metadata"]["labels"]
+        let content = |slice: &Value| ["addressType", "endpoints", "ports"].map(|key| slice[key].clone());
+        content(new) != content(old) || new["metadata"]["labels"] != old["metadata"]["labels"]
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
@@ -95,7 +95,7 @@ fn ports(slice: &Value) -> String {
             (None, None) => "*".to_owned(),
         })
         .collect();
-    shown(&ports)
+    summarize(&ports)
 }
 
 fn addresses(slice: &Value) -> String {
@@ -105,35 +105,35 @@ fn addresses(slice: &Value) -> String {
         .filter_map(Value::as_str)
         .map(str::to_owned)
         .collect();
-    shown(&addresses)
+    summarize(&addresses)
 }
 
-fn shown(texts: &[String]) -> String {
-    let text = cells::first(texts, 3, "");
+fn summarize(texts: &[String]) -> String {
+    let text = cells::truncated_list(texts, 3, "");
     if text.is_empty() { "<unset>".to_owned() } else { text }
 }
 
 const MAX_PORTS: usize = 20_000;
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_ADDRESSES: usize = 100;
-const MAX_TOPOLOGY: usize = 16;
+const MAX_TOPOLOGY_LABELS: usize = 16;
 const MAX_HINTS: usize = 8;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let root = Node::root(obj);
     root.required_one_of("addressType", &["FQDN", "IPv4", "IPv6"], errors);
-    every_port(&root, errors);
+    validate_ports(&root, errors);
     let endpoints = root.list("endpoints");
     if endpoints.len() > MAX_ENDPOINTS {
         errors.push(field::too_many(&root.path.child("endpoints"), endpoints.len(), MAX_ENDPOINTS));
         return;
     }
     for endpoint in endpoints {
-        one_endpoint(&endpoint, root.str("addressType"), errors);
+        validate_endpoint(&endpoint, root.str("addressType"), errors);
     }
 }
 
-fn every_port(root: &Node<'_>, errors: &mut ErrorList) {
+fn validate_ports(root: &Node<'_>, errors: &mut ErrorList) {
     let ports = root.list("ports");
     if ports.len() > MAX_PORTS {
         errors.push(field::too_many(&root.path.child("ports"), ports.len(), MAX_PORTS));
@@ -143,7 +143,7 @@ fn every_port(root: &Node<'_>, errors: &mut ErrorList) {
     for port in ports {
         let name = port.str("name");
         if !name.is_empty() {
-            port.named("name", names::is_dns1123_label, errors);
+            port.check_name("name", names::is_dns1123_label, errors);
         }
         if seen.contains(&name) {
             errors.push(field::duplicate(&port.path.child("name"), name));
@@ -156,21 +156,21 @@ fn every_port(root: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::required(&port.path.child("protocol"), ""));
         }
         if port.has("appProtocol") {
-            port.named("appProtocol", names::is_qualified_name, errors);
+            port.check_name("appProtocol", names::is_qualified_name, errors);
         }
     }
 }
 
-fn one_endpoint(endpoint: &Node<'_>, kind: &str, errors: &mut ErrorList) {
-    let all = endpoint.get("addresses");
+fn validate_endpoint(endpoint: &Node<'_>, address_type: &str, errors: &mut ErrorList) {
+    let list = endpoint.get("addresses");
     endpoint.required("addresses", errors);
-    let addresses = all.items();
+    let addresses = list.items();
     if addresses.len() > MAX_ADDRESSES {
-        errors.push(field::too_many(&all.path, addresses.len(), MAX_ADDRESSES));
+        errors.push(field::too_many(&list.path, addresses.len(), MAX_ADDRESSES));
     }
     for address in addresses {
         let text = address.text();
-        let wrong = match kind {
+        let problems = match address_type {
             "IPv4" => ip::address(&address.path, text),
             "IPv6" => ip::canonical_address(&address.path, text),
             "FQDN" => {
@@ -179,44 +179,44 @@ fn one_endpoint(endpoint: &Node<'_>, kind: &str, errors: &mut ErrorList) {
             }
             _ => continue,
         };
-        if !wrong.is_empty() {
-            errors.extend(wrong);
+        if !problems.is_empty() {
+            errors.extend(problems);
             continue;
         }
-        if (kind == "IPv6") != text.contains(':') {
-            errors.push(field::invalid(&all.path, text, format!("must be an {kind} address")));
+        if (address_type == "IPv6") != text.contains(':') {
+            errors.push(field::invalid(&list.path, text, format!("must be an {address_type} address")));
         }
         endpoint_ip(text, &address.path, errors);
     }
     if endpoint.has("nodeName") {
-        endpoint.named("nodeName", names::is_dns1123_subdomain, errors);
+        endpoint.check_name("nodeName", names::is_dns1123_subdomain, errors);
     }
     let topology = endpoint.get("deprecatedTopology");
     let labels = endpoint.entries("deprecatedTopology").len();
-    if labels > MAX_TOPOLOGY {
-        errors.push(field::too_many(&topology.path, labels, MAX_TOPOLOGY));
+    if labels > MAX_TOPOLOGY_LABELS {
+        errors.push(field::too_many(&topology.path, labels, MAX_TOPOLOGY_LABELS));
     }
     errors.extend(metadata::labels(topology.value, &topology.path));
     if endpoint.has("hostname") {
-        endpoint.named("hostname", names::is_dns1123_label, errors);
+        endpoint.check_name("hostname", names::is_dns1123_label, errors);
     }
     let hints = endpoint.get("hints");
     for (list, rule) in
         [("forZones", names::is_label_value as fn(&str) -> Vec<String>), ("forNodes", names::is_dns1123_subdomain)]
     {
-        let given = hints.list(list);
-        if given.len() > MAX_HINTS {
-            errors.push(field::too_many(&hints.path.child(list), given.len(), MAX_HINTS));
+        let entries = hints.list(list);
+        if entries.len() > MAX_HINTS {
+            errors.push(field::too_many(&hints.path.child(list), entries.len(), MAX_HINTS));
             return;
         }
         let mut seen = Vec::new();
-        for hint in given {
+        for hint in entries {
             let name = hint.str("name");
             if seen.contains(&name) {
                 errors.push(field::duplicate(&hint.path.child("name"), name));
             }
             seen.push(name);
-            hint.named("name", rule, errors);
+            hint.check_name("name", rule, errors);
         }
     }
 }
@@ -226,17 +226,17 @@ fn domain_name(at: &Path, name: &str) -> ErrorList {
         return vec![field::required(at, "")];
     }
     let name = name.strip_suffix('.').unwrap_or(name);
-    let wrong = names::is_dns1123_subdomain(name);
-    if !wrong.is_empty() {
-        return vec![field::invalid(at, name, wrong.join(","))];
+    let problems = names::is_dns1123_subdomain(name);
+    if !problems.is_empty() {
+        return vec![field::invalid(at, name, problems.join(","))];
     }
     if !name.contains('.') {
         return vec![field::invalid(at, name, "should be a domain with at least two segments separated by dots")];
     }
     for label in name.split('.') {
-        let wrong = names::is_dns1123_label(label);
-        if !wrong.is_empty() {
-            return vec![field::invalid(at, label, wrong.join(","))];
+        let problems = names::is_dns1123_label(label);
+        if !problems.is_empty() {
+            return vec![field::invalid(at, label, problems.join(","))];
         }
     }
     ErrorList::new()

@@ -12,8 +12,8 @@ use crate::table::TableColumn;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("events.k8s.io", "v1", "Event", "events")
-        .not_collected()
-        .short(&["ev"])
+        .not_garbage_collected()
+        .short_names(&["ev"])
         .stored_as("v1")
         .create_on_update()
         .hooks(Event)
@@ -48,18 +48,18 @@ impl Hooks for Event {
     }
 
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
-        event_validate::current(&self.upgrade(obj.clone()))
+        event_validate::events_v1(&self.upgrade(obj.clone()))
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
-        event_validate::current_update(&self.upgrade(new.clone()), &self.upgrade(old.clone()))
+        event_validate::events_v1_update(&self.upgrade(new.clone()), &self.upgrade(old.clone()))
     }
 
     fn upgrade(&self, obj: Value) -> Value {
         let Value::Object(mut event) = obj else { return obj };
         event.insert("apiVersion".to_owned(), "v1".into());
-        for (core, current) in FIELDS {
-            rename(&mut event, current, core);
+        for (core_name, v1_name) in FIELDS {
+            rename(&mut event, v1_name, core_name);
         }
         for (key, empty) in [
             ("involvedObject", json!({})),
@@ -83,8 +83,8 @@ impl Hooks for Event {
                 event.remove(key);
             }
         }
-        for (core, current) in FIELDS {
-            rename(&mut event, core, current);
+        for (core_name, v1_name) in FIELDS {
+            rename(&mut event, core_name, v1_name);
         }
         for (key, empty) in [
             ("regarding", json!({})),

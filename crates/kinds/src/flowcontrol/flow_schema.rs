@@ -1,6 +1,6 @@
 //! FlowSchema (v1 of flowcontrol.apiserver.k8s.io).
 
-use crate::check::{Node, in_order};
+use crate::check::{Node, go_json_object};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
@@ -9,12 +9,12 @@ use trireme_machinery::names;
 
 use crate::cells;
 use crate::definition::Definition;
-use crate::table::{AGE, NAME, TableColumn, column, field, words};
+use crate::table::{AGE, NAME, TableColumn, column, field, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "FlowSchema", "flowschemas")
-        .cluster()
+        .cluster_scoped()
         .generation()
         .status(super::status::strategy())
         .table(TABLE)
@@ -34,7 +34,7 @@ static TABLE: &[TableColumn] = &[
         cells::text_or(o, "spec.distinguisherMethod.type", "<none>")
     }),
     AGE,
-    column("MissingPL", "string", words("references a broken or non-existent PriorityLevelConfiguration"), |o, _| {
+    column("MissingPL", "string", literal("references a broken or non-existent PriorityLevelConfiguration"), |o, _| {
         dangling(o).into()
     }),
 ];
@@ -48,7 +48,7 @@ const VERBS: &[&str] = &["create", "delete", "deletecollection", "get", "list", 
 const MAX_PRECEDENCE: i64 = 10_000;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     let precedence = spec.int("matchingPrecedence");
     if precedence <= 0 {
         spec.invalid("matchingPrecedence", "must be a positive value", errors);
@@ -57,27 +57,27 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         spec.invalid("matchingPrecedence", format!("must not be greater than {MAX_PRECEDENCE}"), errors);
     }
     if precedence == 1 && meta::name(obj) != "exempt" {
-        let why = "only the schema named 'exempt' may have matchingPrecedence 1";
-        spec.invalid("matchingPrecedence", why, errors);
+        let detail = "only the schema named 'exempt' may have matchingPrecedence 1";
+        spec.invalid("matchingPrecedence", detail, errors);
     }
-    if let Some(method) = spec.given("distinguisherMethod")
+    if let Some(method) = spec.get_opt("distinguisherMethod")
         && !matches!(method.str("type"), "ByNamespace" | "ByUser")
     {
         let ty = method.str("type");
-        let shown = in_order([("Type", go::json(&ty.into()))]);
+        let formatted = go_json_object([("Type", go::json(&ty.into()))]);
         let supported = ["ByNamespace", "ByUser"];
-        errors.push(field::not_supported(&method.path.child("type"), ty, supported).showing(shown));
+        errors.push(field::not_supported(&method.path.child("type"), ty, supported).with_formatted_value(formatted));
     }
     let level = spec.get("priorityLevelConfiguration");
-    if level.required_as("name", "must reference a priority level", errors) {
-        level.named("name", names::is_dns1123_subdomain, errors);
+    if level.required_with_detail("name", "must reference a priority level", errors) {
+        level.check_name("name", names::is_dns1123_subdomain, errors);
     }
     for rule in spec.list("rules") {
-        rule.required_as("subjects", "subjects must contain at least one value", errors);
+        rule.required_with_detail("subjects", "subjects must contain at least one value", errors);
         rule.list("subjects").iter().for_each(|s| subject(s, errors));
         if rule.is_empty("resourceRules") && rule.is_empty("nonResourceRules") {
-            let why = "at least one of resourceRules and nonResourceRules has to be non-empty";
-            errors.push(field::required(&rule.path, why));
+            let detail = "at least one of resourceRules and nonResourceRules has to be non-empty";
+            errors.push(field::required(&rule.path, detail));
         }
         rule.list("resourceRules").iter().for_each(|r| resource_rule(r, errors));
         rule.list("nonResourceRules").iter().for_each(|r| url_rule(r, errors));
@@ -87,23 +87,23 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 fn subject(subject: &Node<'_>, errors: &mut ErrorList) {
     const KINDS: &[(&str, &str)] = &[("Group", "group"), ("ServiceAccount", "serviceAccount"), ("User", "user")];
     let kind = subject.str("kind");
-    let Some((_, own)) = KINDS.iter().find(|(k, _)| *k == kind) else {
+    let Some((_, member)) = KINDS.iter().find(|(k, _)| *k == kind) else {
         errors.push(field::not_supported(&subject.path.child("kind"), kind, ["Group", "ServiceAccount", "User"]));
         return;
     };
-    match subject.given(own) {
+    match subject.get_opt(member) {
         None => {
-            let why = format!("{own} is required when subject kind is '{kind}'");
-            errors.push(field::required(&subject.path.child(own), why));
+            let detail = format!("{member} is required when subject kind is '{kind}'");
+            errors.push(field::required(&subject.path.child(member), detail));
         }
-        Some(named) => {
-            named.required("name", errors);
-            if *own == "serviceAccount" {
-                if !matches!(named.str("name"), "" | "*") {
-                    named.named("name", names::is_dns1123_subdomain, errors);
+        Some(reference) => {
+            reference.required("name", errors);
+            if *member == "serviceAccount" {
+                if !matches!(reference.str("name"), "" | "*") {
+                    reference.check_name("name", names::is_dns1123_subdomain, errors);
                 }
-                if named.required_as("namespace", "must specify namespace for service account", errors) {
-                    named.named("namespace", names::is_dns1123_label, errors);
+                if reference.required_with_detail("namespace", "must specify namespace for service account", errors) {
+                    reference.check_name("namespace", names::is_dns1123_label, errors);
                 }
             }
         }
@@ -113,42 +113,42 @@ fn subject(subject: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn alone(rule: &Node<'_>, key: &str, what: &str, errors: &mut ErrorList) -> bool {
+fn check_wildcard(rule: &Node<'_>, key: &str, noun: &str, errors: &mut ErrorList) -> bool {
     let list = rule.list(key);
-    let all = list.iter().any(|item| item.text() == "*");
-    if all && list.len() > 1 {
-        rule.invalid(key, format!("if '*' is present, must not specify other {what}"), errors);
+    let has_wildcard = list.iter().any(|item| item.text() == "*");
+    if has_wildcard && list.len() > 1 {
+        rule.invalid(key, format!("if '*' is present, must not specify other {noun}"), errors);
     }
-    all
+    has_wildcard
 }
 
 fn verbs(rule: &Node<'_>, errors: &mut ErrorList) {
-    if !rule.required_as("verbs", "verbs must contain at least one value", errors) {
+    if !rule.required_with_detail("verbs", "verbs must contain at least one value", errors) {
         return;
     }
-    let known = rule.list("verbs").iter().all(|v| VERBS.contains(&v.text()));
-    if !alone(rule, "verbs", "verbs", errors) && !known {
+    let all_supported = rule.list("verbs").iter().all(|v| VERBS.contains(&v.text()));
+    if !check_wildcard(rule, "verbs", "verbs", errors) && !all_supported {
         errors.push(field::not_supported(&rule.path.child("verbs"), rule.get("verbs").value, VERBS));
     }
 }
 
 fn resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
     verbs(rule, errors);
-    if rule.required_as("apiGroups", "resource rules must supply at least one api group", errors) {
-        alone(rule, "apiGroups", "api groups", errors);
+    if rule.required_with_detail("apiGroups", "resource rules must supply at least one api group", errors) {
+        check_wildcard(rule, "apiGroups", "api groups", errors);
     }
-    if rule.required_as("resources", "resource rules must supply at least one resource", errors) {
-        alone(rule, "resources", "resources", errors);
+    if rule.required_with_detail("resources", "resource rules must supply at least one resource", errors) {
+        check_wildcard(rule, "resources", "resources", errors);
     }
     if rule.is_empty("namespaces") && !rule.flag("clusterScope") {
-        let why = "resource rules that are not cluster scoped must supply at least one namespace";
-        rule.required_as("namespaces", why, errors);
-    } else if !alone(rule, "namespaces", "namespaces", errors) {
+        let detail = "resource rules that are not cluster scoped must supply at least one namespace";
+        rule.required_with_detail("namespaces", detail, errors);
+    } else if !check_wildcard(rule, "namespaces", "namespaces", errors) {
         for namespace in rule.list("namespaces") {
-            let wrong = names::is_dns1123_label(namespace.text());
-            errors.extend(wrong.into_iter().map(|m| {
-                let why = format!("each member of this list must be '*' or a DNS-1123 label; {m}");
-                field::invalid(&namespace.path, namespace.text(), why)
+            let messages = names::is_dns1123_label(namespace.text());
+            errors.extend(messages.into_iter().map(|m| {
+                let detail = format!("each member of this list must be '*' or a DNS-1123 label; {m}");
+                field::invalid(&namespace.path, namespace.text(), detail)
             }));
         }
     }
@@ -156,14 +156,15 @@ fn resource_rule(rule: &Node<'_>, errors: &mut ErrorList) {
 
 fn url_rule(rule: &Node<'_>, errors: &mut ErrorList) {
     verbs(rule, errors);
-    let any = rule.required_as("nonResourceURLs", "nonResourceURLs must contain at least one value", errors);
-    if !any || alone(rule, "nonResourceURLs", "non-resource URLs", errors) {
+    let has_urls =
+        rule.required_with_detail("nonResourceURLs", "nonResourceURLs must contain at least one value", errors);
+    if !has_urls || check_wildcard(rule, "nonResourceURLs", "non-resource URLs", errors) {
         return;
     }
     for url in rule.list("nonResourceURLs") {
         let text = url.text();
         let stars = text.matches('*').count();
-        let why = match text {
+        let detail = match text {
             "" => "must not be empty",
             "/" => continue,
             _ if !text.starts_with('/') => "must start with slash",
@@ -172,6 +173,6 @@ fn url_rule(rule: &Node<'_>, errors: &mut ErrorList) {
             _ if stars > 1 || (stars == 1 && !text.ends_with("/*")) => "wildcard can only do suffix matching",
             _ => continue,
         };
-        errors.push(field::invalid(&url.path, text, why));
+        errors.push(field::invalid(&url.path, text, detail));
     }
 }

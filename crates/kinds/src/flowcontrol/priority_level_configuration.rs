@@ -12,7 +12,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("flowcontrol.apiserver.k8s.io", "v1", "PriorityLevelConfiguration", "prioritylevelconfigurations")
-        .cluster()
+        .cluster_scoped()
         .generation()
         .status(super::status::strategy())
         .table(TABLE)
@@ -59,13 +59,13 @@ const MAX_QUEUES: i64 = 10_000_000;
 const MAX_HASH_BITS: f64 = 60.0;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     let ty = spec.str("type");
     if (meta::name(obj) == "exempt") != (ty == "Exempt") {
         spec.invalid("type", "must be 'Exempt' if and only if `name` is 'exempt'", errors);
     }
     // Upstream validates which part goes with which type declaratively, so the messages have no detail.
-    let (limited, exempt) = (spec.given("limited"), spec.given("exempt"));
+    let (limited, exempt) = (spec.get_opt("limited"), spec.get_opt("exempt"));
     if ty != "Limited" && limited.is_some() {
         spec.forbidden("limited", "", errors);
     }
@@ -100,7 +100,7 @@ fn limits(limited: &Node<'_>, errors: &mut ErrorList) {
     let response = limited.get("limitResponse");
     let ty = response.str("type");
     response.required_one_of("type", &["Queue", "Reject"], errors);
-    match (ty, response.given("queuing")) {
+    match (ty, response.get_opt("queuing")) {
         ("Queue", None) => errors.push(field::required(&response.path.child("queuing"), "")),
         ("Queue", Some(queuing)) => queues(&queuing, errors),
         (_, Some(_)) => response.forbidden("queuing", "", errors),
@@ -109,7 +109,7 @@ fn limits(limited: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn queues(queuing: &Node<'_>, errors: &mut ErrorList) {
-    let (queues, hand) = (queuing.int("queues"), queuing.int("handSize"));
+    let (queues, hand_size) = (queuing.int("queues"), queuing.int("handSize"));
     if queuing.int("queueLengthLimit") <= 0 {
         queuing.invalid("queueLengthLimit", "must be positive", errors);
     }
@@ -119,14 +119,14 @@ fn queues(queuing: &Node<'_>, errors: &mut ErrorList) {
         queuing.invalid("queues", format!("must not be greater than {MAX_QUEUES}"), errors);
     }
     // How many bits it takes to deal a hand of queues.
-    let bits: f64 = (0..hand.clamp(0, queues.max(0))).map(|dealt| ((queues - dealt) as f64).log2()).sum();
-    if hand <= 0 {
+    let bits: f64 = (0..hand_size.clamp(0, queues.max(0))).map(|dealt| ((queues - dealt) as f64).log2()).sum();
+    if hand_size <= 0 {
         queuing.invalid("handSize", "must be positive", errors);
-    } else if hand > queues {
+    } else if hand_size > queues {
         queuing.invalid("handSize", format!("should not be greater than queues ({queues})"), errors);
     } else if bits.ceil() > MAX_HASH_BITS {
-        let bits = "should not be greater than 60";
-        let why = format!("required entropy bits of deckSize {queues} and handSize {hand} {bits}");
-        queuing.invalid("handSize", why, errors);
+        let limit = "should not be greater than 60";
+        let detail = format!("required entropy bits of deckSize {queues} and handSize {hand_size} {limit}");
+        queuing.invalid("handSize", detail, errors);
     }
 }

@@ -15,7 +15,7 @@ pub(super) fn strategy() -> Strategy {
 
 fn validate(new: &Value, _: &Value, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for condition in Node::of(new, "status").list("conditions") {
+    for condition in Node::field(new, "status").list("conditions") {
         if !seen.insert(condition.str("type")) {
             errors.push(field::duplicate(&condition.path.child("type"), condition.str("type")));
         }

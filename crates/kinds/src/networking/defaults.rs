@@ -3,11 +3,11 @@
 use serde_json::{Value, json};
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, absent, empty, ensure, object};
+use crate::defaults::{Object, ensure, object, set_if_absent, set_if_empty};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
-    ("networking.v1.NetworkPolicyPort", |o| absent(o, "protocol", "TCP")),
+    ("networking.v1.NetworkPolicyPort", |o| set_if_absent(o, "protocol", "TCP")),
     ("networking.v1.NetworkPolicy", network_policy),
     ("networking.v1.IngressClass", ingress_class),
 ];
@@ -15,11 +15,11 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 fn network_policy(policy: &mut Object) {
     let Some(spec) = ensure(policy, "spec") else { return };
     let egress = spec.get("egress").and_then(Value::as_array).is_some_and(|e| !e.is_empty());
-    empty(spec, "policyTypes", if egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) });
+    set_if_empty(spec, "policyTypes", if egress { json!(["Ingress", "Egress"]) } else { json!(["Ingress"]) });
 }
 
 fn ingress_class(class: &mut Object) {
     if let Some(parameters) = object(class, "spec").and_then(|s| object(s, "parameters")) {
-        absent(parameters, "scope", "Cluster");
+        set_if_absent(parameters, "scope", "Cluster");
     }
 }

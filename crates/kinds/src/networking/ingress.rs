@@ -15,15 +15,15 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "Ingress", "ingresses")
-        .short(&["ing"])
+        .short_names(&["ing"])
         .stored_at("ingress")
         .generation()
-        .status(Strategy::checked(load_balancer::of_ingress).warns(load_balancer::warnings))
+        .status(Strategy::checked(load_balancer::validate_ingress).with_warnings(load_balancer::warnings))
         .hooks(Ingress)
 }
 
@@ -38,11 +38,11 @@ impl Hooks for Ingress {
     fn validate(&self, obj: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
         validate(obj, &mut errors);
-        let class = Node::of(obj, "spec").get("ingressClassName");
-        if let (Some(annotation), Some(class)) = (meta::annotation(obj, CLASS), class.value.as_str())
+        let class = Node::field(obj, "spec").get("ingressClassName");
+        if let (Some(annotation), Some(class)) = (meta::annotation(obj, CLASS_ANNOTATION), class.value.as_str())
             && annotation != class
         {
-            let at = Path::new("annotations").child(CLASS);
+            let at = Path::new("annotations").child(CLASS_ANNOTATION);
             errors.push(field::invalid(&at, annotation, "must match `ingressClassName` when both are specified"));
         }
         errors
@@ -55,8 +55,10 @@ impl Hooks for Ingress {
     }
 
     fn warnings(&self, ingress: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let by_annotation = meta::annotation(ingress, CLASS).is_some() && ingress["spec"]["ingressClassName"].is_null();
-        let warning = || format!("annotation {CLASS:?} is deprecated, please use 'spec.ingressClassName' instead");
+        let by_annotation =
+            meta::annotation(ingress, CLASS_ANNOTATION).is_some() && ingress["spec"]["ingressClassName"].is_null();
+        let warning =
+            || format!("annotation {CLASS_ANNOTATION:?} is deprecated, please use 'spec.ingressClassName' instead");
         Vec::from_iter((old.is_none() && by_annotation).then(warning))
     }
 }
@@ -67,19 +69,22 @@ static TABLE: &[TableColumn] = &[
     column(
         "Class",
         "string",
-        words("The name of the IngressClass resource that should be used for additional configuration"),
+        literal("The name of the IngressClass resource that should be used for additional configuration"),
         |o, _| cells::text_or(o, "spec.ingressClassName", "<none>"),
     ),
     column(
         "Hosts",
         "string",
-        words("Hosts that incoming requests are matched against before the ingress rule"),
+        literal("Hosts that incoming requests are matched against before the ingress rule"),
         |o, _| hosts(o).into(),
     ),
-    column("Address", "string", words("Address is a list containing ingress points for the load-balancer"), |o, _| {
-        address(o).into()
-    }),
-    column("Ports", "string", words("Ports of TLS configurations that open"), |o, _| {
+    column(
+        "Address",
+        "string",
+        literal("Address is a list containing ingress points for the load-balancer"),
+        |o, _| address(o).into(),
+    ),
+    column("Ports", "string", literal("Ports of TLS configurations that open"), |o, _| {
         if cells::list(o, "spec.tls").is_empty() { "80".into() } else { "80, 443".into() }
     }),
     AGE,
@@ -87,56 +92,56 @@ static TABLE: &[TableColumn] = &[
 
 fn hosts(ingress: &Value) -> String {
     let rules = cells::list(ingress, "spec.rules");
-    let named: Vec<&str> = rules.iter().filter_map(|r| r["host"].as_str()).filter(|h| !h.is_empty()).take(3).collect();
-    if named.is_empty() {
+    let hosts: Vec<&str> = rules.iter().filter_map(|r| r["host"].as_str()).filter(|h| !h.is_empty()).take(3).collect();
+    if hosts.is_empty() {
         "*".to_owned()
-    } else if named.len() == 3 && rules.len() > 3 {
-        format!("{} + {} more...", named.join(","), rules.len() - 3)
+    } else if hosts.len() == 3 && rules.len() > 3 {
+        format!("{} + {} more...", hosts.join(","), rules.len() - 3)
     } else {
-        named.join(",")
+        hosts.join(",")
     }
 }
 
 fn address(ingress: &Value) -> String {
-    let points: BTreeSet<&str> = cells::list(ingress, "status.loadBalancer.ingress")
+    let addresses: BTreeSet<&str> = cells::list(ingress, "status.loadBalancer.ingress")
         .iter()
         .filter_map(|i| i["ip"].as_str().or(i["hostname"].as_str()))
         .filter(|address| !address.is_empty())
         .collect();
-    points.into_iter().collect::<Vec<_>>().join(",")
+    addresses.into_iter().collect::<Vec<_>>().join(",")
 }
 
-const CLASS: &str = "kubernetes.io/ingress.class";
+const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const NOT_AN_ADDRESS: &str = "must be a DNS name, not an IP address";
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     let rules = spec.list("rules");
-    match spec.given("defaultBackend") {
+    match spec.get_opt("defaultBackend") {
         Some(default) => backend(&default, errors),
         None if rules.is_empty() => {
-            let why = "either `defaultBackend` or `rules` must be specified";
-            errors.push(field::invalid(&spec.path, spec.get("rules").value, why));
+            let detail = "either `defaultBackend` or `rules` must be specified";
+            errors.push(field::invalid(&spec.path, spec.get("rules").value, detail));
         }
         None => {}
     }
     for rule in &rules {
         host(rule, errors);
-        if let Some(http) = rule.given("http") {
+        if let Some(http) = rule.get_opt("http") {
             http.required("paths", errors);
             http.list("paths").iter().for_each(|p| path(p, errors));
         }
     }
     for tls in spec.list("tls") {
         for host in tls.list("hosts") {
-            host.is_named(host_rule(host.text()), errors);
+            host.check_as_name(host_rule(host.text()), errors);
         }
         if !tls.is_empty("secretName") {
-            tls.named("secretName", names::is_dns1123_subdomain, errors);
+            tls.check_name("secretName", names::is_dns1123_subdomain, errors);
         }
     }
     if spec.has("ingressClassName") {
-        spec.named("ingressClassName", names::is_dns1123_subdomain, errors);
+        spec.check_name("ingressClassName", names::is_dns1123_subdomain, errors);
     }
 }
 
@@ -152,11 +157,11 @@ fn host(rule: &Node<'_>, errors: &mut ErrorList) {
     if ip::parse(host).is_some() {
         rule.invalid("host", NOT_AN_ADDRESS, errors);
     }
-    rule.named("host", host_rule(host), errors);
+    rule.check_name("host", host_rule(host), errors);
 }
 
 fn path(path: &Node<'_>, errors: &mut ErrorList) {
-    let Some(kind) = path.given("pathType") else {
+    let Some(kind) = path.get_opt("pathType") else {
         errors.push(field::required(&path.path.child("pathType"), "pathType must be specified"));
         return;
     };
@@ -187,9 +192,9 @@ fn path(path: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn backend(backend: &Node<'_>, errors: &mut ErrorList) {
-    let mut wrong = |why: &str| errors.push(field::invalid(&backend.path, "", why));
-    match (backend.given("resource"), backend.given("service")) {
-        (Some(_), Some(_)) => wrong("cannot set both resource and service backends"),
+    let mut reject = |detail: &str| errors.push(field::invalid(&backend.path, "", detail));
+    match (backend.get_opt("resource"), backend.get_opt("service")) {
+        (Some(_), Some(_)) => reject("cannot set both resource and service backends"),
         (Some(resource), None) => reference(&resource, errors),
         (None, Some(service)) => {
             service.required_name("name", names::is_dns1123_label, errors);
@@ -198,19 +203,19 @@ fn backend(backend: &Node<'_>, errors: &mut ErrorList) {
                 (true, true) => {
                     errors.push(field::invalid(&backend.path, "", "cannot set both port name & port number"))
                 }
-                (true, false) => port.named("name", names::is_port_name, errors),
+                (true, false) => port.check_name("name", names::is_port_name, errors),
                 (false, true) => port.port_number("number", errors),
                 (false, false) => errors.push(field::required(&backend.path, "port name or number is required")),
             }
         }
-        (None, None) => wrong("resource or service backend is required"),
+        (None, None) => reject("resource or service backend is required"),
     }
 }
 
 /// A reference to an object by group, kind and name.
 pub(super) fn reference(reference: &Node<'_>, errors: &mut ErrorList) {
     if reference.has("apiGroup") {
-        reference.named("apiGroup", names::is_dns1123_subdomain, errors);
+        reference.check_name("apiGroup", names::is_dns1123_subdomain, errors);
     }
     reference.required_name("kind", names::is_path_segment, errors);
     reference.required_name("name", names::is_path_segment, errors);

@@ -9,12 +9,12 @@ use trireme_machinery::names;
 
 use crate::cells;
 use crate::definition::Definition;
-use crate::table::{AGE, TableColumn, column, field, words};
+use crate::table::{AGE, TableColumn, column, field, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "IngressClass", "ingressclasses")
-        .cluster()
+        .cluster_scoped()
         .generation()
         .table(TABLE)
         .check(validate)
@@ -24,10 +24,10 @@ pub(crate) fn definition() -> Definition {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME_WITH_DEFAULT,
-    column("Controller", "string", words("Controller that is responsible for handling this class"), |o, _| {
+    column("Controller", "string", literal("Controller that is responsible for handling this class"), |o, _| {
         cells::text(o, "spec.controller")
     }),
-    column("Parameters", "string", words("A reference to a resource with additional parameters"), |o, _| {
+    column("Parameters", "string", literal("A reference to a resource with additional parameters"), |o, _| {
         parameters(o).into()
     }),
     AGE,
@@ -39,7 +39,7 @@ const NAME_WITH_DEFAULT: TableColumn =
         let default = meta::annotation(class, "ingressclass.kubernetes.io/is-default-class") == Some("true");
         format!("{}{}", meta::name(class), if default { " (default)" } else { "" }).into()
     })
-    .formatted("name");
+    .with_format("name");
 
 fn parameters(class: &Value) -> String {
     let parameters = cells::at(class, "spec.parameters");
@@ -50,26 +50,26 @@ fn parameters(class: &Value) -> String {
     format!("{}{group}/{}", cells::str(parameters, "kind"), cells::str(parameters, "name"))
 }
 
-const MAX_CONTROLLER: usize = 250;
+const MAX_CONTROLLER_LEN: usize = 250;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     let at = spec.path.child("controller");
-    if spec.str("controller").len() > MAX_CONTROLLER {
-        errors.push(field::too_long(&at, MAX_CONTROLLER));
+    if spec.str("controller").len() > MAX_CONTROLLER_LEN {
+        errors.push(field::too_long(&at, MAX_CONTROLLER_LEN));
     }
     errors.extend(field::domain_prefixed_path(&at, spec.str("controller")));
-    let Some(parameters) = spec.given("parameters") else { return };
+    let Some(parameters) = spec.get_opt("parameters") else { return };
     reference(&parameters, errors);
     let scopes = ["Cluster", "Namespace"];
-    match parameters.given("scope") {
+    match parameters.get_opt("scope") {
         None => errors.push(field::required(&parameters.path.child("scope"), "")),
         Some(scope) if scope.text() == "Namespace" => {
             if parameters.has("namespace") {
-                parameters.named("namespace", names::is_dns1123_label, errors);
+                parameters.check_name("namespace", names::is_dns1123_label, errors);
             } else {
-                let why = "`parameters.scope` is set to 'Namespace'";
-                errors.push(field::required(&parameters.path.child("namespace"), why));
+                let detail = "`parameters.scope` is set to 'Namespace'";
+                errors.push(field::required(&parameters.path.child("namespace"), detail));
             }
         }
         Some(scope) if scope.text() == "Cluster" => {
@@ -80,6 +80,6 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    immutable(&Node::of(new, "spec"), &Node::of(old, "spec"), "controller", errors);
+    immutable(&Node::field(new, "spec"), &Node::field(old, "spec"), "controller", errors);
     validate(new, errors);
 }

@@ -16,9 +16,9 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "IPAddress", "ipaddresses")
-        .cluster()
-        .short(&["ip"])
-        .names(NameRule::IpAddress)
+        .cluster_scoped()
+        .short_names(&["ip"])
+        .name_rule(NameRule::IpAddress)
         .hooks(IpAddress)
 }
 
@@ -38,7 +38,7 @@ impl Hooks for IpAddress {
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        immutable(&Node::of(new, "spec"), &Node::of(old, "spec"), "parentRef", &mut errors);
+        immutable(&Node::field(new, "spec"), &Node::field(old, "spec"), "parentRef", &mut errors);
         errors
     }
 
@@ -68,17 +68,17 @@ fn parent(address: &Value) -> String {
 }
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
-    let Some(parent) = spec.given("parentRef") else {
+    let spec = Node::field(obj, "spec");
+    let Some(parent) = spec.get_opt("parentRef") else {
         errors.push(field::required(&spec.path.child("parentRef"), ""));
         return;
     };
     if !parent.is_empty("group") {
-        parent.named("group", names::is_dns1123_subdomain, errors);
+        parent.check_name("group", names::is_dns1123_subdomain, errors);
     }
     parent.required_name("resource", names::is_path_segment, errors);
     parent.required_name("name", names::is_path_segment, errors);
     if !parent.is_empty("namespace") {
-        parent.named("namespace", names::is_path_segment, errors);
+        parent.check_name("namespace", names::is_path_segment, errors);
     }
 }

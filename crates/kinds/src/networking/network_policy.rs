@@ -13,7 +13,7 @@ use trireme_machinery::names;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "NetworkPolicy", "networkpolicies")
-        .short(&["netpol"])
+        .short_names(&["netpol"])
         .generation()
         .table(TABLE)
         .check(validate)
@@ -31,7 +31,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     spec.selector("podSelector", errors);
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
         for rule in spec.list(rules) {
@@ -58,9 +58,9 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 fn ranges(policy: &Value) -> Vec<Node<'_>> {
     let mut ranges = Vec::new();
     for (rules, peers) in [("ingress", "from"), ("egress", "to")] {
-        for peer in Node::of(policy, "spec").list(rules).iter().flat_map(|rule| rule.list(peers)) {
+        for peer in Node::field(policy, "spec").list(rules).iter().flat_map(|rule| rule.list(peers)) {
             let block = peer.get("ipBlock");
-            ranges.extend(block.given("cidr").into_iter().chain(block.list("except")));
+            ranges.extend(block.get_opt("cidr").into_iter().chain(block.list("except")));
         }
     }
     ranges
@@ -79,33 +79,33 @@ fn port(port: &Node<'_>, errors: &mut ErrorList) {
         }
         return;
     }
-    let named = port.has("port");
+    let is_named_port = port.has("port");
     if end.is_some() {
-        let why = if named {
+        let detail = if is_named_port {
             "may not be specified when `port` is non-numeric"
         } else {
             "may not be specified when `port` is not specified"
         };
-        port.invalid("endPort", why, errors);
+        port.invalid("endPort", detail, errors);
     }
-    if named {
-        number.is_named(names::is_port_name, errors);
+    if is_named_port {
+        number.check_as_name(names::is_port_name, errors);
     }
 }
 
 fn peer(peer: &Node<'_>, errors: &mut ErrorList) {
-    let given = ["podSelector", "namespaceSelector", "ipBlock"].iter().filter(|key| peer.has(key)).count();
+    let count = ["podSelector", "namespaceSelector", "ipBlock"].iter().filter(|key| peer.has(key)).count();
     for key in ["podSelector", "namespaceSelector"] {
         if peer.has(key) {
             peer.selector(key, errors);
         }
     }
-    if let Some(block) = peer.given("ipBlock") {
+    if let Some(block) = peer.get_opt("ipBlock") {
         ip_block(&block, errors);
     }
-    if given == 0 {
+    if count == 0 {
         errors.push(field::required(&peer.path, "must specify a peer"));
-    } else if given > 1 && peer.has("ipBlock") {
+    } else if count > 1 && peer.has("ipBlock") {
         errors.push(field::forbidden(&peer.path, "may not specify both ipBlock and another peer"));
     }
 }
@@ -116,12 +116,12 @@ fn ip_block(block: &Node<'_>, errors: &mut ErrorList) {
     }
     let range = block.get("cidr");
     errors.extend(ip::range(&range.path, range.text()));
-    let Some((outer, bits)) = ip::parse_range(range.text()) else { return };
+    let Some((outer, bits)) = ip::parse_cidr(range.text()) else { return };
     for except in block.list("except") {
         errors.extend(ip::range(&except.path, except.text()));
-        let Some((inner, inner_bits)) = ip::parse_range(except.text()) else { continue };
-        let within = inner.is_ipv4() == outer.is_ipv4() && cidr::network(inner, bits) == cidr::network(outer, bits);
-        if !within || bits >= inner_bits {
+        let Some((inner, inner_bits)) = ip::parse_cidr(except.text()) else { continue };
+        let is_subset = inner.is_ipv4() == outer.is_ipv4() && cidr::network(inner, bits) == cidr::network(outer, bits);
+        if !is_subset || bits >= inner_bits {
             errors.push(field::invalid(&except.path, except.text(), "must be a strict subset of `cidr`"));
         }
     }

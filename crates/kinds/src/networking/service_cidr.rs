@@ -13,7 +13,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("networking.k8s.io", "v1", "ServiceCIDR", "servicecidrs")
-        .cluster()
+        .cluster_scoped()
         .status(Strategy::unchecked().resets(&["metadata"]))
         .table(TABLE)
         .check(validate)
@@ -30,7 +30,7 @@ static TABLE: &[TableColumn] = &[
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     let ranges = spec.list("cidrs");
     if ranges.is_empty() {
         errors.push(field::required(&spec.path.child("cidrs"), "at least one CIDR required"));
@@ -44,22 +44,22 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         errors.extend(ip::canonical_range(&range.path, range.text()));
     }
     let families: Vec<bool> =
-        ranges.iter().filter_map(|r| ip::parse_range(r.text())).map(|(ip, _)| ip.is_ipv4()).collect();
+        ranges.iter().filter_map(|r| ip::parse_cidr(r.text())).map(|(ip, _)| ip.is_ipv4()).collect();
     if families.len() == 2 && families[0] == families[1] {
-        let why = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
-        spec.invalid("cidrs", why, errors);
+        let detail = "may specify no more than one IP for each IP family, i.e 192.168.0.0/24 and 2001:db8::/64";
+        spec.invalid("cidrs", detail, errors);
     }
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    let (now, before) = (is.list("cidrs"), was.list("cidrs"));
-    if (before.len(), now.len()) == (1, 2) {
+    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    let (cidrs, old_cidrs) = (spec.list("cidrs"), old_spec.list("cidrs"));
+    if (old_cidrs.len(), cidrs.len()) == (1, 2) {
         validate(new, errors);
-    } else if before.len() != now.len() {
-        return immutable(&is, &was, "cidrs", errors);
+    } else if old_cidrs.len() != cidrs.len() {
+        return immutable(&spec, &old_spec, "cidrs", errors);
     }
-    for (range, _) in now.iter().zip(&before).filter(|(range, had)| range.value != had.value) {
+    for (range, _) in cidrs.iter().zip(&old_cidrs).filter(|(range, previous)| range.value != previous.value) {
         errors.push(field::invalid(&range.path, range.value, IMMUTABLE));
     }
 }

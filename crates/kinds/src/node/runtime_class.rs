@@ -9,7 +9,7 @@ use crate::core::pod_warnings;
 use crate::declarative::immutable;
 use crate::definition::Definition;
 use crate::metadata;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
@@ -18,7 +18,7 @@ use trireme_machinery::path::Path;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("node.k8s.io", "v1", "RuntimeClass", "runtimeclasses")
-        .cluster()
+        .cluster_scoped()
         .conditional_update()
         .create_on_update()
         .table(TABLE)
@@ -28,13 +28,13 @@ pub(crate) fn definition() -> Definition {
 }
 
 /// The columns of `kubectl get`.
-static TABLE: &[TableColumn] = &[NAME, column("Handler", "string", words(""), |o, _| cells::text(o, "handler")), AGE];
+static TABLE: &[TableColumn] = &[NAME, column("Handler", "string", literal(""), |o, _| cells::text(o, "handler")), AGE];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let root = Node::root(obj);
     root.required_name("handler", names::is_dns1123_label, errors);
     pod_spec::overhead(&Node { value: &obj["overhead"]["podFixed"], path: Path::new("overhead") }, errors);
-    let Some(scheduling) = root.given("scheduling") else { return };
+    let Some(scheduling) = root.get_opt("scheduling") else { return };
     let selector = scheduling.get("nodeSelector");
     errors.extend(metadata::labels(selector.value, &selector.path));
     pod_spec::tolerations(&scheduling, errors);
@@ -56,7 +56,7 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 /// Warns about deprecated Node labels.
 fn warnings(class: &Value) -> Vec<String> {
-    let labels = Node::of(class, "scheduling").entries("nodeSelector");
-    let old = labels.iter().filter_map(|(key, _)| pod_warnings::old_label(key));
-    old.map(|why| format!("scheduling.nodeSelector: {why}")).collect()
+    let labels = Node::field(class, "scheduling").entries("nodeSelector");
+    let deprecations = labels.iter().filter_map(|(key, _)| pod_warnings::label_deprecation(key));
+    deprecations.map(|message| format!("scheduling.nodeSelector: {message}")).collect()
 }

@@ -11,15 +11,15 @@ use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("policy", "v1", "PodDisruptionBudget", "poddisruptionbudgets")
-        .keeps_account()
-        .free_finalizers()
-        .names(NameRule::PathSegment)
-        .short(&["pdb"])
+        .tracks_usage()
+        .allow_any_finalizer()
+        .name_rule(NameRule::PathSegment)
+        .short_names(&["pdb"])
         .generation()
         .status(Strategy::checked(validate_status))
         .conditional_update()
@@ -44,23 +44,23 @@ impl Hooks for PodDisruptionBudget {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Min Available", "string", words("The minimum number of pods that must be available."), |o, _| {
-        or_not(o, "spec.minAvailable")
+    column("Min Available", "string", literal("The minimum number of pods that must be available."), |o, _| {
+        amount_cell(o, "spec.minAvailable")
     }),
-    column("Max Unavailable", "string", words("The maximum number of pods that may be unavailable."), |o, _| {
-        or_not(o, "spec.maxUnavailable")
+    column("Max Unavailable", "string", literal("The maximum number of pods that may be unavailable."), |o, _| {
+        amount_cell(o, "spec.maxUnavailable")
     }),
     column(
         "Allowed Disruptions",
         "integer",
-        words("Calculated number of pods that may be disrupted at this time."),
+        literal("Calculated number of pods that may be disrupted at this time."),
         |o, _| cells::number(o, "status.disruptionsAllowed"),
     ),
     AGE,
 ];
 
-/// A number or a percentage.
-fn or_not(budget: &Value, path: &str) -> Value {
+/// A number or a percentage, or `N/A` if unset.
+fn amount_cell(budget: &Value, path: &str) -> Value {
     match cells::at(budget, path) {
         Value::Null => "N/A".into(),
         Value::String(text) => text.as_str().into(),
@@ -69,15 +69,15 @@ fn or_not(budget: &Value, path: &str) -> Value {
 }
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     if spec.has("minAvailable") && spec.has("maxUnavailable") {
-        let why = "minAvailable and maxUnavailable cannot be both set";
-        errors.push(field::invalid(&spec.path, spec.value, why));
+        let detail = "minAvailable and maxUnavailable cannot be both set";
+        errors.push(field::invalid(&spec.path, spec.value, detail));
     }
     for key in ["minAvailable", "maxUnavailable"] {
-        if let Some(amount) = spec.given(key) {
+        if let Some(amount) = spec.get_opt(key) {
             workload::number_or_percent(&amount, errors);
-            workload::at_most_all(&amount, errors);
+            workload::at_most_100_percent(&amount, errors);
         }
     }
     if spec.has("selector") {
@@ -87,7 +87,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     conditions::validate(&status, errors);
     for key in ["disruptionsAllowed", "currentHealthy", "desiredHealthy", "expectedPods"] {
         status.nonnegative(key, errors);

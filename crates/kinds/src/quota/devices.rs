@@ -6,38 +6,38 @@ use serde_json::Value;
 use trireme_machinery::meta;
 use trireme_machinery::resources::Resources;
 
-use super::pods::{self, DEVICES};
-use super::{Surroundings, number};
+use super::pods::{self, DEVICE_CLASS_PREFIX};
+use super::{EvaluatorContext, number};
 use crate::cells;
 
 /// The suffix after the class name in a device limit.
-const OF_CLASS: &str = ".deviceclass.resource.k8s.io/devices";
+const CLASS_DEVICES_SUFFIX: &str = ".deviceclass.resource.k8s.io/devices";
 /// The maximum number of devices allocated to a claim.
 const MAX_DEVICES: usize = 32;
 /// Marks the claim that the scheduler creates for a Pod's extended resources.
-const EXTENDED: &str = "resource.kubernetes.io/extended-resource-claim";
+const EXTENDED_CLAIM_ANNOTATION: &str = "resource.kubernetes.io/extended-resource-claim";
 
 /// Whether a limit may apply to devices. The device classes determine which extended resources do.
 pub(super) fn applies_to(limit: &str) -> bool {
-    limit.ends_with(OF_CLASS) || (limit.contains('/') && pods::applies_to(limit))
+    limit.ends_with(CLASS_DEVICES_SUFFIX) || (limit.contains('/') && pods::applies_to(limit))
 }
 
 /// A claim's usage, apart from the object count.
-pub(super) fn cost(claim: &Value, around: &dyn Surroundings) -> Resources {
-    let charged = pod_of(claim, around).map(|pod| pods::cost(&pod)).unwrap_or_default();
-    let mut cost = Resources::new();
+pub(super) fn usage(claim: &Value, ctx: &dyn EvaluatorContext) -> Resources {
+    let charged = owner_pod(claim, ctx).map(|pod| pods::usage(&pod)).unwrap_or_default();
+    let mut usage = Resources::new();
     for (class, count) in devices(claim) {
-        let names = [Some(format!("{DEVICES}{class}")), around.extended_resource(class)];
+        let names = [Some(format!("{DEVICE_CLASS_PREFIX}{class}")), ctx.extended_resource(class)];
         for limit in names.into_iter().flatten().map(|name| format!("requests.{name}")) {
             // The Pod's own request for this resource is already charged to the Pod.
-            let rest = charged.get(&limit).map_or_else(|| number(count), |paid| number(count).sub(paid));
+            let rest = charged.get(&limit).map_or_else(|| number(count), |pod_share| number(count).sub(pod_share));
             if !rest.is_zero() && !rest.is_negative() {
-                cost.insert(limit, rest);
+                usage.insert(limit, rest);
             }
         }
-        cost.insert(format!("{class}{OF_CLASS}"), number(count));
+        usage.insert(format!("{class}{CLASS_DEVICES_SUFFIX}"), number(count));
     }
-    cost
+    usage
 }
 
 /// The maximum number of devices of each class that the claim can get.
@@ -45,17 +45,17 @@ fn devices(claim: &Value) -> BTreeMap<&str, usize> {
     let mut devices = BTreeMap::new();
     for request in cells::list(claim, "spec.devices.requests") {
         // Only one alternative is allocated, so count the maximum per class.
-        let mut most: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut max_per_class: BTreeMap<&str, usize> = BTreeMap::new();
         let exactly = Some(&request["exactly"]).filter(|exactly| exactly.is_object());
-        for part in cells::list(request, "firstAvailable").iter().chain(exactly) {
-            let count = most.entry(cells::str(part, "deviceClassName")).or_default();
-            *count = (*count).max(match cells::str(part, "allocationMode") {
-                "ExactCount" => usize::try_from(cells::int(part, "count")).unwrap_or(0),
+        for alternative in cells::list(request, "firstAvailable").iter().chain(exactly) {
+            let count = max_per_class.entry(cells::str(alternative, "deviceClassName")).or_default();
+            *count = (*count).max(match cells::str(alternative, "allocationMode") {
+                "ExactCount" => usize::try_from(cells::int(alternative, "count")).unwrap_or(0),
                 "All" => MAX_DEVICES,
                 _ => 0,
             });
         }
-        for (class, count) in most {
+        for (class, count) in max_per_class {
             *devices.entry(class).or_default() += count;
         }
     }
@@ -63,13 +63,13 @@ fn devices(claim: &Value) -> BTreeMap<&str, usize> {
 }
 
 /// The Pod whose extended resources the claim represents.
-fn pod_of(claim: &Value, around: &dyn Surroundings) -> Option<Value> {
+fn owner_pod(claim: &Value, ctx: &dyn EvaluatorContext) -> Option<Value> {
     let owner = meta::controller(claim).filter(|owner| owner.kind == "Pod" && owner.api_version == "v1")?;
-    if meta::annotation(claim, EXTENDED) != Some("true") {
+    if meta::annotation(claim, EXTENDED_CLAIM_ANNOTATION) != Some("true") {
         return None;
     }
-    let pod = around.pod(meta::namespace(claim), owner.name)?;
-    let claimed = cells::str(&pod, "status.extendedResourceClaimStatus.resourceClaimName");
-    let is_owner = meta::uid(&pod) == owner.uid && (claimed.is_empty() || claimed == meta::name(claim));
-    (is_owner && pods::is_charged(&pod, around.now())).then_some(pod)
+    let pod = ctx.pod(meta::namespace(claim), owner.name)?;
+    let claim_name = cells::str(&pod, "status.extendedResourceClaimStatus.resourceClaimName");
+    let is_owner = meta::uid(&pod) == owner.uid && (claim_name.is_empty() || claim_name == meta::name(claim));
+    (is_owner && pods::is_charged(&pod, ctx.now())).then_some(pod)
 }

@@ -19,7 +19,7 @@ pub use pods::{is_best_effort, is_terminating};
 use scopes::Scope;
 
 /// Core resources that have a limit under their own name.
-const NAMED: [&str; 7] =
+const LEGACY_COUNTED: [&str; 7] =
     ["configmaps", "persistentvolumeclaims", "pods", "replicationcontrollers", "resourcequotas", "secrets", "services"];
 /// Resources that no quota counts, because they are not stored or have never been counted.
 const IGNORED: [&str; 10] = [
@@ -36,7 +36,7 @@ const IGNORED: [&str; 10] = [
 ];
 
 /// The context needed to compute an object's usage.
-pub trait Surroundings {
+pub trait EvaluatorContext {
     /// The current time.
     fn now(&self) -> Timestamp;
     /// The extended resource name under which Pods request devices of this class.
@@ -73,9 +73,9 @@ pub fn counted(limit: &str) -> Vec<GroupResource> {
         let resource = GroupResource::new(group, plural);
         return Evaluator::of(&resource).map(|_| resource).into_iter().collect();
     }
-    let named = NAMED.iter().map(|plural| GroupResource::new("", *plural));
-    let special = named.chain([GroupResource::new("resource.k8s.io", "resourceclaims")]);
-    special.filter(|resource| Evaluator::of(resource).is_some_and(|known| known.looks_at(limit))).collect()
+    let legacy = LEGACY_COUNTED.iter().map(|plural| GroupResource::new("", *plural));
+    let special = legacy.chain([GroupResource::new("resource.k8s.io", "resourceclaims")]);
+    special.filter(|resource| Evaluator::of(resource).is_some_and(|evaluator| evaluator.matches_limit(limit))).collect()
 }
 
 // === impl Evaluator ===
@@ -84,24 +84,24 @@ impl Evaluator {
     /// The evaluator for a resource; `None` if no quota counts it.
     #[must_use]
     pub fn of(resource: &GroupResource) -> Option<Self> {
-        let full = resource.to_string();
-        if IGNORED.contains(&full.as_str()) {
+        let full_name = resource.to_string();
+        if IGNORED.contains(&full_name.as_str()) {
             return None;
         }
-        let rules = match full.as_str() {
+        let rules = match full_name.as_str() {
             "pods" => Rules::Pods,
             "services" => Rules::Services,
             "persistentvolumeclaims" => Rules::VolumeClaims,
             "resourceclaims.resource.k8s.io" => Rules::DeviceClaims,
             _ => Rules::Objects,
         };
-        let name = NAMED.iter().find(|name| **name == full).copied();
-        Some(Self { rules, count: format!("count/{full}"), name })
+        let name = LEGACY_COUNTED.iter().find(|name| **name == full_name).copied();
+        Some(Self { rules, count: format!("count/{full_name}"), name })
     }
 
     /// Whether a limit of this name counts its objects.
     #[must_use]
-    pub fn looks_at(&self, limit: &str) -> bool {
+    pub fn matches_limit(&self, limit: &str) -> bool {
         limit == self.count
             || self.name == Some(limit)
             || match self.rules {
@@ -116,40 +116,40 @@ impl Evaluator {
     /// Whether the object matches every scope of the quota.
     #[must_use]
     pub fn is_in_scope(&self, quota: &Value, object: &Value) -> bool {
-        scopes::all(&quota["spec"]).all(|scope| self.is_within(&scope, object))
+        scopes::all(&quota["spec"]).all(|scope| self.matches_scope(&scope, object))
     }
 
     /// The scopes in a quota's spec that match the object, each with its name and its Go representation.
     #[must_use]
     pub fn scopes(&self, spec: &Value, object: &Value) -> Vec<(String, String)> {
-        let held = scopes::all(spec).filter(|scope| self.is_within(scope, object));
-        held.map(|scope| (scope.name.to_owned(), scope.to_string())).collect()
+        let matching = scopes::all(spec).filter(|scope| self.matches_scope(scope, object));
+        matching.map(|scope| (scope.name.to_owned(), scope.to_string())).collect()
     }
 
-    fn is_within(&self, scope: &Scope<'_>, object: &Value) -> bool {
+    fn matches_scope(&self, scope: &Scope<'_>, object: &Value) -> bool {
         match self.rules {
-            Rules::Pods => pods::is_within(scope, object),
-            Rules::VolumeClaims => volumes::is_within(scope, object),
+            Rules::Pods => pods::matches_scope(scope, object),
+            Rules::VolumeClaims => volumes::matches_scope(scope, object),
             _ => false,
         }
     }
 
     /// The object's usage, by limit.
     #[must_use]
-    pub fn cost(&self, object: &Value, around: &dyn Surroundings) -> Resources {
-        let mut cost = Resources::from([(self.count.clone(), number(1))]);
-        if self.rules == Rules::Pods && !pods::is_charged(object, around.now()) {
-            return cost;
+    pub fn usage(&self, object: &Value, ctx: &dyn EvaluatorContext) -> Resources {
+        let mut usage = Resources::from([(self.count.clone(), number(1))]);
+        if self.rules == Rules::Pods && !pods::is_charged(object, ctx.now()) {
+            return usage;
         }
-        cost.extend(self.name.map(|name| (name.to_owned(), number(1))));
+        usage.extend(self.name.map(|name| (name.to_owned(), number(1))));
         match self.rules {
-            Rules::Pods => cost.extend(pods::cost(object)),
-            Rules::Services => cost.extend(services::cost(&object["spec"])),
-            Rules::VolumeClaims => cost.extend(volumes::cost(object)),
-            Rules::DeviceClaims => cost.extend(devices::cost(object, around)),
+            Rules::Pods => usage.extend(pods::usage(object)),
+            Rules::Services => usage.extend(services::usage(&object["spec"])),
+            Rules::VolumeClaims => usage.extend(volumes::usage(object)),
+            Rules::DeviceClaims => usage.extend(devices::usage(object, ctx)),
             Rules::Objects => {}
         }
-        cost
+        usage
     }
 
     /// The total usage of these objects for each of the quota's limits that count them.
@@ -158,13 +158,13 @@ impl Evaluator {
         &self,
         quota: &Value,
         objects: impl IntoIterator<Item = Value>,
-        around: &dyn Surroundings,
+        ctx: &dyn EvaluatorContext,
     ) -> Resources {
         let limits = quota["spec"]["hard"].as_object().into_iter().flatten().map(|(limit, _)| limit);
         let mut used: Resources =
-            limits.filter(|limit| self.looks_at(limit)).map(|limit| (limit.clone(), Quantity::zero())).collect();
+            limits.filter(|limit| self.matches_limit(limit)).map(|limit| (limit.clone(), Quantity::zero())).collect();
         for object in objects.into_iter().filter(|object| self.is_in_scope(quota, object)) {
-            for (limit, amount) in self.cost(&object, around) {
+            for (limit, amount) in self.usage(&object, ctx) {
                 if let Some(sum) = used.get_mut(&limit) {
                     *sum = sum.add(&amount);
                 }
@@ -191,3 +191,22 @@ fn amount(amounts: &Value, name: &str) -> Option<Quantity> {
 
 #[cfg(test)]
 mod tests;
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+pub use self::EvaluatorContext as Surroundings;
+
+impl Evaluator {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `matches_limit`")]
+    pub fn looks_at(&self, limit: &str) -> bool {
+        self.matches_limit(limit)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `usage`")]
+    pub fn cost(&self, object: &Value, ctx: &dyn EvaluatorContext) -> Resources {
+        self.usage(object, ctx)
+    }
+}

@@ -15,22 +15,22 @@ use crate::core::qos;
 const COMPUTE: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 const HUGE_PAGES: &str = "hugepages-";
 /// The prefix of the implicit resource name of a device class that has no other.
-pub(super) const DEVICES: &str = "deviceclass.resource.kubernetes.io/";
+pub(super) const DEVICE_CLASS_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 /// Limits that require every container to specify the resource.
 const MANDATORY: [&str; 6] = ["cpu", "memory", "requests.cpu", "requests.memory", "limits.cpu", "limits.memory"];
 
 /// Whether a limit applies to Pod resources.
 pub(super) fn applies_to(limit: &str) -> bool {
     let requested = limit.strip_prefix("requests.");
-    let plain = requested.or_else(|| limit.strip_prefix("limits.")).unwrap_or(limit);
-    COMPUTE.contains(&plain)
+    let bare = requested.or_else(|| limit.strip_prefix("limits.")).unwrap_or(limit);
+    COMPUTE.contains(&bare)
         || limit.starts_with(HUGE_PAGES)
         || requested.is_some_and(|resource| resource.starts_with(HUGE_PAGES) || is_extended(resource))
 }
 
 /// Whether a resource is an extended resource.
 fn is_extended(resource: &str) -> bool {
-    resource.starts_with(DEVICES) || (resource.contains('/') && !resource.contains("kubernetes.io/"))
+    resource.starts_with(DEVICE_CLASS_PREFIX) || (resource.contains('/') && !resource.contains("kubernetes.io/"))
 }
 
 /// Whether the Pod counts toward usage: it has not terminated, and is not stuck past its deletion grace period.
@@ -45,38 +45,41 @@ pub(super) fn is_charged(pod: &Value, now: Timestamp) -> bool {
 }
 
 /// The Pod's usage, apart from the object count.
-pub(super) fn cost(pod: &Value) -> Resources {
-    compute(&resources::taken_by_pod(pod, "requests"), &resources::taken_by_pod(pod, "limits"))
+pub(super) fn usage(pod: &Value) -> Resources {
+    compute_usage(&resources::effective_for_pod(pod, "requests"), &resources::effective_for_pod(pod, "limits"))
 }
 
-fn compute(requests: &Resources, limits: &Resources) -> Resources {
-    let mut cost = Resources::new();
+fn compute_usage(requests: &Resources, limits: &Resources) -> Resources {
+    let mut usage = Resources::new();
     for (resource, amount) in requests {
-        let is_plain = COMPUTE.contains(&resource.as_str()) || resource.starts_with(HUGE_PAGES);
-        if is_plain {
-            cost.insert(resource.clone(), amount.clone());
+        let has_bare_name = COMPUTE.contains(&resource.as_str()) || resource.starts_with(HUGE_PAGES);
+        if has_bare_name {
+            usage.insert(resource.clone(), amount.clone());
         }
-        if is_plain || is_extended(resource) {
-            cost.insert(format!("requests.{resource}"), amount.clone());
+        if has_bare_name || is_extended(resource) {
+            usage.insert(format!("requests.{resource}"), amount.clone());
         }
     }
     let limited = COMPUTE.iter().filter_map(|resource| Some((resource, limits.get(*resource)?)));
-    cost.extend(limited.map(|(resource, amount)| (format!("limits.{resource}"), amount.clone())));
-    cost
+    usage.extend(limited.map(|(resource, amount)| (format!("limits.{resource}"), amount.clone())));
+    usage
 }
 
 /// The resources that these limits require but containers do not specify; `None` if the Pod has pod-level resources.
 pub(super) fn missing(limits: &[&str], spec: &Value) -> Option<String> {
-    let specifies = |which: &str| spec["resources"][which].as_object().is_some_and(|amounts| !amounts.is_empty());
+    let specifies = |key: &str| spec["resources"][key].as_object().is_some_and(|amounts| !amounts.is_empty());
     if specifies("requests") || specifies("limits") {
         return None;
     }
-    let wanted: Vec<&str> = limits.iter().copied().filter(|limit| MANDATORY.contains(limit)).collect();
+    let required: Vec<&str> = limits.iter().copied().filter(|limit| MANDATORY.contains(limit)).collect();
     let mut missing: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for container in cells::list(spec, "containers").iter().chain(cells::list(spec, "initContainers")) {
-        let own = &container["resources"];
-        let specified = compute(&resources::read(&own["requests"]), &resources::read(&own["limits"]));
-        for limit in wanted.iter().filter(|limit| !specified.contains_key(**limit)) {
+        let container_resources = &container["resources"];
+        let specified = compute_usage(
+            &resources::read(&container_resources["requests"]),
+            &resources::read(&container_resources["limits"]),
+        );
+        for limit in required.iter().filter(|limit| !specified.contains_key(**limit)) {
             missing.entry(limit).or_default().insert(cells::str(container, "name"));
         }
     }
@@ -92,7 +95,7 @@ pub fn is_terminating(pod: &Value) -> bool {
 }
 
 /// Whether the Pod matches the scope.
-pub(super) fn is_within(scope: &Scope<'_>, pod: &Value) -> bool {
+pub(super) fn matches_scope(scope: &Scope<'_>, pod: &Value) -> bool {
     match scope.name {
         "Terminating" => is_terminating(pod),
         "NotTerminating" => !is_terminating(pod),
@@ -116,9 +119,9 @@ pub fn is_best_effort(pod: &Value) -> bool {
 /// Whether the Pod has affinity or anti-affinity to Pods in other namespaces.
 fn crosses_namespaces(pod: &Value) -> bool {
     let affinity = cells::at(pod, "spec.affinity");
-    ["podAffinity", "podAntiAffinity"].iter().any(|which| {
-        let required = cells::list(&affinity[which], "requiredDuringSchedulingIgnoredDuringExecution").iter();
-        let preferred = cells::list(&affinity[which], "preferredDuringSchedulingIgnoredDuringExecution").iter();
+    ["podAffinity", "podAntiAffinity"].iter().any(|kind| {
+        let required = cells::list(&affinity[kind], "requiredDuringSchedulingIgnoredDuringExecution").iter();
+        let preferred = cells::list(&affinity[kind], "preferredDuringSchedulingIgnoredDuringExecution").iter();
         required
             .chain(preferred.map(|weighted| &weighted["podAffinityTerm"]))
             .any(|term| !cells::list(term, "namespaces").is_empty() || !term["namespaceSelector"].is_null())

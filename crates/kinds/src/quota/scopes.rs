@@ -15,9 +15,9 @@ pub(super) struct Scope<'a> {
 
 /// All scopes of a quota's spec.
 pub(super) fn all(spec: &Value) -> impl Iterator<Item = Scope<'_>> {
-    let plain = cells::list(spec, "scopes").iter().filter_map(Value::as_str);
-    let plain = plain.map(|name| Scope { name, operator: "Exists", values: Vec::new() });
-    plain.chain(cells::list(spec, "scopeSelector.matchExpressions").iter().map(|expression| Scope {
+    let listed = cells::list(spec, "scopes").iter().filter_map(Value::as_str);
+    let listed = listed.map(|name| Scope { name, operator: "Exists", values: Vec::new() });
+    listed.chain(cells::list(spec, "scopeSelector.matchExpressions").iter().map(|expression| Scope {
         name: cells::str(expression, "scopeName"),
         operator: cells::str(expression, "operator"),
         values: cells::list(expression, "values").iter().filter_map(Value::as_str).collect(),

@@ -6,18 +6,18 @@ use trireme_machinery::resources::Resources;
 use super::number;
 use crate::cells;
 
-const BALANCERS: &str = "services.loadbalancers";
+const LOAD_BALANCERS: &str = "services.loadbalancers";
 const NODE_PORTS: &str = "services.nodeports";
 
 /// Whether a limit applies to node ports or load balancers.
 pub(super) fn applies_to(limit: &str) -> bool {
-    matches!(limit, BALANCERS | NODE_PORTS)
+    matches!(limit, LOAD_BALANCERS | NODE_PORTS)
 }
 
 /// The usage of a Service with this spec, apart from the object count. Ports that have yet to be allocated count too.
-pub(super) fn cost(spec: &Value) -> Resources {
+pub(super) fn usage(spec: &Value) -> Resources {
     let (kind, ports) = (cells::str(spec, "type"), cells::list(spec, "ports"));
-    let on_nodes = match kind {
+    let node_ports = match kind {
         "LoadBalancer" if spec["allocateLoadBalancerNodePorts"] == false => {
             ports.iter().filter(|port| cells::int(port, "nodePort") != 0).count()
         }
@@ -25,5 +25,5 @@ pub(super) fn cost(spec: &Value) -> Resources {
         _ => 0,
     };
     let balancers = usize::from(kind == "LoadBalancer");
-    Resources::from([(BALANCERS.to_owned(), number(balancers)), (NODE_PORTS.to_owned(), number(on_nodes))])
+    Resources::from([(LOAD_BALANCERS.to_owned(), number(balancers)), (NODE_PORTS.to_owned(), number(node_ports))])
 }

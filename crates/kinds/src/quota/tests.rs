@@ -7,7 +7,7 @@ use super::*;
 /// A cluster at noon, with one device class that has an extended resource, and one Pod.
 struct Cluster(Value);
 
-impl Surroundings for Cluster {
+impl EvaluatorContext for Cluster {
     fn now(&self) -> Timestamp {
         "2026-01-01T12:00:00Z".parse().unwrap()
     }
@@ -19,7 +19,7 @@ impl Surroundings for Cluster {
     }
 }
 
-fn of(resource: &str) -> Evaluator {
+fn evaluator(resource: &str) -> Evaluator {
     let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
     Evaluator::of(&GroupResource::new(group, plural)).unwrap()
 }
@@ -28,13 +28,13 @@ fn formatted(amounts: &Resources) -> String {
     amounts.iter().map(|(limit, amount)| format!("{limit}={amount}")).collect::<Vec<_>>().join(" ")
 }
 
-fn cost(resource: &str, object: &Value) -> String {
-    formatted(&of(resource).cost(object, &Cluster(Value::Null)))
+fn usage(resource: &str, object: &Value) -> String {
+    formatted(&evaluator(resource).usage(object, &Cluster(Value::Null)))
 }
 
 /// The usage of Pods under a quota with this spec.
 fn used(spec: Value, pods: &[Value]) -> String {
-    formatted(&of("pods").used(&json!({"spec": spec}), pods.to_vec(), &Cluster(Value::Null)))
+    formatted(&evaluator("pods").used(&json!({"spec": spec}), pods.to_vec(), &Cluster(Value::Null)))
 }
 
 fn pod(spec: Value, phase: &str) -> Value {
@@ -46,7 +46,7 @@ fn requesting(requests: Value, limits: Value) -> Value {
 }
 
 #[test]
-fn limits_name_what_they_count() {
+fn limits_map_to_counted_resources() {
     let counted = |limit: &str| counted(limit).iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
     assert_eq!(counted("count/deployments.apps"), "deployments.apps");
     assert_eq!(counted("count/widgets.shop.example.com"), "widgets.shop.example.com");
@@ -77,28 +77,28 @@ fn a_pod_is_charged_until_it_terminates() {
     );
     let running = pod(spec, "Running");
     assert_eq!(
-        cost("pods", &running),
+        usage("pods", &running),
         "count/pods=1 cpu=500m hugepages-2Mi=4Mi limits.cpu=1 memory=252Mi pods=1 requests.cpu=500m \
          requests.example.com/dongle=2 requests.hugepages-2Mi=4Mi requests.memory=252Mi"
     );
-    let mut ended = running.clone();
-    ended["status"]["phase"] = json!("Succeeded");
-    assert_eq!(cost("pods", &ended), "count/pods=1");
+    let mut terminated = running.clone();
+    terminated["status"]["phase"] = json!("Succeeded");
+    assert_eq!(usage("pods", &terminated), "count/pods=1");
     // A lost node cannot confirm that its Pod is gone.
     for (deleted, is_charged) in [("2026-01-01T11:59:40Z", true), ("2026-01-01T11:59:20Z", false)] {
         let mut stuck = running.clone();
         stuck["metadata"] = json!({"deletionTimestamp": deleted, "deletionGracePeriodSeconds": 30});
-        assert_eq!(cost("pods", &stuck) != "count/pods=1", is_charged, "{deleted}");
+        assert_eq!(usage("pods", &stuck) != "count/pods=1", is_charged, "{deleted}");
     }
 }
 
 #[test]
-fn a_quota_adds_up_what_its_scopes_hold_for() {
+fn usage_sums_objects_in_scope() {
     // As recorded in the scenario `quota-scopes`.
     let small = requesting(json!({"cpu": "10m"}), json!({}));
-    let mut limited = small.clone();
-    limited["activeDeadlineSeconds"] = json!(3600);
-    let pods = [json!({"containers": [{"name": "c"}]}), small, limited].map(|spec| pod(spec, "Running"));
+    let mut with_deadline = small.clone();
+    with_deadline["activeDeadlineSeconds"] = json!(3600);
+    let pods = [json!({"containers": [{"name": "c"}]}), small, with_deadline].map(|spec| pod(spec, "Running"));
     let scoped = |scope: &str| used(json!({"hard": {"pods": "5", "cpu": "1"}, "scopes": [scope]}), &pods);
     assert_eq!(scoped("BestEffort"), "cpu=0 pods=1");
     assert_eq!(scoped("NotBestEffort"), "cpu=20m pods=2");
@@ -107,7 +107,7 @@ fn a_quota_adds_up_what_its_scopes_hold_for() {
     assert_eq!(used(json!({"hard": {"count/pods": "5", "secrets": "1"}}), &pods), "count/pods=3");
     // Objects to which the scope does not apply are not counted.
     let quota = json!({"spec": {"hard": {"services": "1"}, "scopes": ["BestEffort"]}});
-    assert_eq!(formatted(&of("services").used(&quota, [json!({})], &Cluster(Value::Null))), "services=0");
+    assert_eq!(formatted(&evaluator("services").used(&quota, [json!({})], &Cluster(Value::Null))), "services=0");
 }
 
 #[test]
@@ -123,17 +123,18 @@ fn scopes_select_by_class_and_by_affinity() {
     assert_eq!(by_class("DoesNotExist", &[]), "pods=1");
 
     let term = json!({"topologyKey": "zone", "namespaceSelector": {}});
-    let near = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
-    let far = json!({"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [
+    let by_selector = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [term]}});
+    let by_name = json!({"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [
         {"weight": 1, "podAffinityTerm": {"topologyKey": "zone", "namespaces": ["other"]}}]}});
-    let own = json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}});
-    let pods = [near, far, own].map(|affinity| pod(json!({"affinity": affinity}), "Running"));
+    let same_namespace =
+        json!({"podAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [{"topologyKey": "zone"}]}});
+    let pods = [by_selector, by_name, same_namespace].map(|affinity| pod(json!({"affinity": affinity}), "Running"));
     assert_eq!(used(json!({"hard": {"pods": "9"}, "scopes": ["CrossNamespacePodAffinity"]}), &pods), "pods=2");
 }
 
 #[test]
-fn what_is_missing_reads_like_upstream() {
-    let missing = |limits: &[&str], spec: Value| of("pods").missing(limits, &json!({"spec": spec}));
+fn missing_resources_message_matches_upstream() {
+    let missing = |limits: &[&str], spec: Value| evaluator("pods").missing(limits, &json!({"spec": spec}));
     let bare = || json!({"containers": [{"name": "c"}]});
     assert_eq!(
         missing(&["requests.cpu", "limits.memory", "pods"], bare()).unwrap(),
@@ -141,17 +142,17 @@ fn what_is_missing_reads_like_upstream() {
     );
     assert_eq!(missing(&["requests.ephemeral-storage"], bare()), None);
     assert_eq!(missing(&["cpu"], requesting(json!({"cpu": "1"}), json!({}))), None);
-    let whole = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "1"}}});
-    assert_eq!(missing(&["cpu", "memory"], whole), None);
+    let pod_level = json!({"containers": [{"name": "c"}], "resources": {"requests": {"cpu": "1"}}});
+    assert_eq!(missing(&["cpu", "memory"], pod_level), None);
 }
 
 #[test]
-fn services_cost_ports_and_balancers() {
-    let service = |more: Value| {
+fn services_count_node_ports_and_load_balancers() {
+    let service = |overrides: Value| {
         let mut spec = json!({"ports": [{"port": 1, "nodePort": 30001}, {"port": 2}]});
-        spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        let cost = of("services").cost(&json!({"spec": spec}), &Cluster(Value::Null));
-        ["services", "services.loadbalancers", "services.nodeports"].map(|limit| cost[limit].value())
+        spec.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
+        let usage = evaluator("services").usage(&json!({"spec": spec}), &Cluster(Value::Null));
+        ["services", "services.loadbalancers", "services.nodeports"].map(|limit| usage[limit].value())
     };
     assert_eq!(service(json!({"type": "ClusterIP"})), [1, 0, 0]);
     assert_eq!(service(json!({"type": "NodePort"})), [1, 0, 2]);
@@ -160,19 +161,19 @@ fn services_cost_ports_and_balancers() {
 }
 
 #[test]
-fn claims_cost_storage_of_their_class() {
-    let claim = |storage: &str, given: Option<&str>| {
-        let status = given.map(|given| json!({"allocatedResources": {"storage": given}}));
+fn claims_count_storage_per_class() {
+    let claim = |storage: &str, allocated: Option<&str>| {
+        let status = allocated.map(|allocated| json!({"allocatedResources": {"storage": allocated}}));
         json!({"spec": {"storageClassName": "gold", "resources": {"requests": {"storage": storage}}}, "status": status})
     };
     assert_eq!(
-        cost("persistentvolumeclaims", &claim("1Gi", None)),
+        usage("persistentvolumeclaims", &claim("1Gi", None)),
         "count/persistentvolumeclaims=1 gold.storageclass.storage.k8s.io/persistentvolumeclaims=1 \
          gold.storageclass.storage.k8s.io/requests.storage=1Gi persistentvolumeclaims=1 requests.storage=1Gi"
     );
     let storage = |claim: &Value| {
-        let cost = of("persistentvolumeclaims").cost(claim, &Cluster(Value::Null));
-        cost["requests.storage"].to_string()
+        let usage = evaluator("persistentvolumeclaims").usage(claim, &Cluster(Value::Null));
+        usage["requests.storage"].to_string()
     };
     assert_eq!(storage(&claim("1Gi", Some("2Gi"))), "2Gi");
     assert_eq!(storage(&claim("2Gi", Some("1Gi"))), "2Gi");
@@ -180,14 +181,14 @@ fn claims_cost_storage_of_their_class() {
 }
 
 #[test]
-fn claims_are_in_the_scope_of_every_class_of_attributes_they_name() {
+fn claims_match_desired_and_current_attributes_class() {
     let claim = json!({
         "spec": {"volumeAttributesClassName": "gold"}, "status": {"currentVolumeAttributesClassName": "silver"},
     });
     let is_in_scope = |operator: &str, values: &[&str], claim: &Value| {
         let expression = json!({"scopeName": "VolumeAttributesClass", "operator": operator, "values": values});
         let quota = json!({"spec": {"scopeSelector": {"matchExpressions": [expression]}}});
-        of("persistentvolumeclaims").is_in_scope(&quota, claim)
+        evaluator("persistentvolumeclaims").is_in_scope(&quota, claim)
     };
     assert!(is_in_scope("In", &["gold"], &claim) && is_in_scope("In", &["silver"], &claim));
     assert!(!is_in_scope("In", &["tin"], &claim) && is_in_scope("NotIn", &["gold"], &claim));
@@ -196,11 +197,11 @@ fn claims_are_in_the_scope_of_every_class_of_attributes_they_name() {
 }
 
 #[test]
-fn device_claims_cost_the_most_they_may_get() {
+fn device_claims_count_their_maximum_allocation() {
     let devices = |requests: Value| {
         let claim = json!({"spec": {"devices": {"requests": requests}}});
-        let cost = of("resourceclaims.resource.k8s.io").cost(&claim, &Cluster(Value::Null));
-        formatted(&cost.into_iter().filter(|(limit, _)| limit.ends_with("/devices")).collect())
+        let usage = evaluator("resourceclaims.resource.k8s.io").usage(&claim, &Cluster(Value::Null));
+        formatted(&usage.into_iter().filter(|(limit, _)| limit.ends_with("/devices")).collect())
     };
     let exactly =
         |class: &str, count: i32| json!({"deviceClassName": class, "allocationMode": "ExactCount", "count": count});
@@ -216,15 +217,15 @@ fn device_claims_cost_the_most_they_may_get() {
 }
 
 #[test]
-fn devices_count_as_extended_resources_unless_a_pod_pays_for_them() {
+fn extended_resources_charged_to_a_pod_are_not_counted_twice() {
     let mut pod = pod(requesting(json!({"example.com/gpu": "2"}), json!({})), "Pending");
     pod["metadata"] = json!({"name": "p", "uid": "u"});
     let cluster = Cluster(pod);
     let request = json!({"exactly": {"deviceClassName": "gpu", "allocationMode": "ExactCount", "count": 2}});
     let mut claim = json!({"metadata": {"name": "c"}, "spec": {"devices": {"requests": [request]}}});
     let requested = |claim: &Value| {
-        let cost = of("resourceclaims.resource.k8s.io").cost(claim, &cluster);
-        formatted(&cost.into_iter().filter(|(limit, _)| limit.starts_with("requests.")).collect())
+        let usage = evaluator("resourceclaims.resource.k8s.io").usage(claim, &cluster);
+        formatted(&usage.into_iter().filter(|(limit, _)| limit.starts_with("requests.")).collect())
     };
     let implicit = "requests.deviceclass.resource.kubernetes.io/gpu=2";
     assert_eq!(requested(&claim), format!("{implicit} requests.example.com/gpu=2"));

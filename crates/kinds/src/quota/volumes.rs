@@ -12,36 +12,36 @@ use crate::cells;
 const CLAIMS: &str = "persistentvolumeclaims";
 const STORAGE: &str = "requests.storage";
 /// The separator between a storage class and the limited resource.
-const OF_CLASS: &str = ".storageclass.storage.k8s.io/";
+const CLASS_INFIX: &str = ".storageclass.storage.k8s.io/";
 
 /// Whether a limit applies to storage.
 pub(super) fn applies_to(limit: &str) -> bool {
-    limit == STORAGE || limit.rsplit_once(OF_CLASS).is_some_and(|(_, what)| matches!(what, CLAIMS | STORAGE))
+    limit == STORAGE || limit.rsplit_once(CLASS_INFIX).is_some_and(|(_, resource)| matches!(resource, CLAIMS | STORAGE))
 }
 
 /// A claim's usage, apart from the object count.
-pub(super) fn cost(claim: &Value) -> Resources {
+pub(super) fn usage(claim: &Value) -> Resources {
     let annotated = meta::annotation(claim, "volume.beta.kubernetes.io/storage-class");
     let class = annotated.unwrap_or_else(|| cells::str(claim, "spec.storageClassName"));
-    let of_class = |what: &str| Some(format!("{class}{OF_CLASS}{what}")).filter(|_| !class.is_empty());
-    let mut cost: Resources = of_class(CLAIMS).map(|limit| (limit, number(1))).into_iter().collect();
+    let class_limit = |resource: &str| Some(format!("{class}{CLASS_INFIX}{resource}")).filter(|_| !class.is_empty());
+    let mut usage: Resources = class_limit(CLAIMS).map(|limit| (limit, number(1))).into_iter().collect();
     if let Some(storage) = storage(claim) {
-        cost.extend(of_class(STORAGE).map(|limit| (limit, storage.clone())));
-        cost.insert(STORAGE.to_owned(), storage);
+        usage.extend(class_limit(STORAGE).map(|limit| (limit, storage.clone())));
+        usage.insert(STORAGE.to_owned(), storage);
     }
-    cost
+    usage
 }
 
 /// The larger of the claim's requested and allocated storage. Quotas count whole bytes.
 fn storage(claim: &Value) -> Option<Quantity> {
     let requested = amount(cells::at(claim, "spec.resources.requests"), "storage")?;
-    let given = amount(cells::at(claim, "status.allocatedResources"), "storage");
-    let counts = given.filter(|given| *given > requested).unwrap_or(requested);
-    Some(if counts.is_whole() { counts } else { Quantity::from_value(counts.value(), counts.format()) })
+    let allocated = amount(cells::at(claim, "status.allocatedResources"), "storage");
+    let larger = allocated.filter(|allocated| *allocated > requested).unwrap_or(requested);
+    Some(if larger.is_whole() { larger } else { Quantity::from_value(larger.value(), larger.format()) })
 }
 
 /// Whether the claim matches the scope by its desired, current or pending volume attributes class.
-pub(super) fn is_within(scope: &Scope<'_>, claim: &Value) -> bool {
+pub(super) fn matches_scope(scope: &Scope<'_>, claim: &Value) -> bool {
     let classes = [
         "spec.volumeAttributesClassName",
         "status.currentVolumeAttributesClassName",

@@ -10,9 +10,9 @@ use trireme_machinery::labels::{Options, Selector, validate_selector};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("rbac.authorization.k8s.io", "v1", "ClusterRole", "clusterroles")
-        .cluster()
+        .cluster_scoped()
         .create_on_update()
-        .names(NameRule::PathSegment)
+        .name_rule(NameRule::PathSegment)
         .check(validate)
 }
 
@@ -20,12 +20,12 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     for rule in Node::root(obj).list("rules") {
         super::validate::rule(&rule, false, errors);
     }
-    let Some(aggregation) = Node::root(obj).given("aggregationRule") else { return };
+    let Some(aggregation) = Node::root(obj).get_opt("aggregationRule") else { return };
     let at = aggregation.path.child("clusterRoleSelectors");
     let selectors = aggregation.list("clusterRoleSelectors");
     if selectors.is_empty() {
-        let why = "at least one clusterRoleSelector required if aggregationRule is non-nil";
-        errors.push(field::required(&at, why));
+        let detail = "at least one clusterRoleSelector required if aggregationRule is non-nil";
+        errors.push(field::required(&at, detail));
     }
     for selector in selectors {
         errors.extend(validate_selector(selector.value, Options::default(), &selector.path));

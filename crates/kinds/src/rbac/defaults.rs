@@ -2,7 +2,7 @@
 
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, empty, ensure, text};
+use crate::defaults::{Object, ensure, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
@@ -12,12 +12,12 @@ const GROUP: &str = "rbac.authorization.k8s.io";
 
 fn role_ref(binding: &mut Object) {
     if let Some(reference) = ensure(binding, "roleRef") {
-        empty(reference, "apiGroup", GROUP);
+        set_if_empty(reference, "apiGroup", GROUP);
     }
 }
 
 fn subject(subject: &mut Object) {
     if matches!(text(subject, "kind"), "User" | "Group") {
-        empty(subject, "apiGroup", GROUP);
+        set_if_empty(subject, "apiGroup", GROUP);
     }
 }

@@ -10,7 +10,7 @@ use trireme_machinery::field::ErrorList;
 pub(crate) fn definition() -> Definition {
     Definition::new("rbac.authorization.k8s.io", "v1", "Role", "roles")
         .create_on_update()
-        .names(NameRule::PathSegment)
+        .name_rule(NameRule::PathSegment)
         .check(validate)
 }
 

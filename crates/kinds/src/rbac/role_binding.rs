@@ -8,13 +8,13 @@ use crate::cells;
 use crate::definition::Definition;
 use crate::hooks::{Context, Hooks};
 use crate::rules::NameRule;
-use crate::table::{AGE, NAME, TableColumn, column, wide, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal, wide};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("rbac.authorization.k8s.io", "v1", "RoleBinding", "rolebindings")
         .create_on_update()
-        .names(NameRule::PathSegment)
+        .name_rule(NameRule::PathSegment)
         .hooks(RoleBinding)
 }
 
@@ -34,7 +34,7 @@ impl Hooks for RoleBinding {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        super::validate::same_role(new, old, &mut errors);
+        super::validate::immutable_role_ref(new, old, &mut errors);
         errors
     }
 }
@@ -42,20 +42,20 @@ impl Hooks for RoleBinding {
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("Role", "string", words(ROLE), |o, _| {
+    column("Role", "string", literal(ROLE_DESCRIPTION), |o, _| {
         format!("{}/{}", cells::str(o, "roleRef.kind"), cells::str(o, "roleRef.name")).into()
     }),
     AGE,
-    wide("Users", "string", words("Users in the roleBinding"), |o, _| subjects(o, "User").into()),
-    wide("Groups", "string", words("Groups in the roleBinding"), |o, _| subjects(o, "Group").into()),
-    wide("ServiceAccounts", "string", words("ServiceAccounts in the roleBinding"), |o, _| {
+    wide("Users", "string", literal("Users in the roleBinding"), |o, _| subjects(o, "User").into()),
+    wide("Groups", "string", literal("Groups in the roleBinding"), |o, _| subjects(o, "Group").into()),
+    wide("ServiceAccounts", "string", literal("ServiceAccounts in the roleBinding"), |o, _| {
         subjects(o, "ServiceAccount").into()
     }),
 ];
 
 /// The subjects of one kind.
 pub(crate) fn subjects(binding: &Value, kind: &str) -> String {
-    let named: Vec<String> = cells::list(binding, "subjects")
+    let names: Vec<String> = cells::list(binding, "subjects")
         .iter()
         .filter(|s| s["kind"] == kind)
         .map(|s| match cells::str(s, "namespace") {
@@ -63,11 +63,11 @@ pub(crate) fn subjects(binding: &Value, kind: &str) -> String {
             _ => cells::str(s, "name").to_owned(),
         })
         .collect();
-    named.join(", ")
+    names.join(", ")
 }
 
 /// The column's description, which is that of the v1beta1 field.
-const ROLE: &str = "roleRef can reference a Role in the current namespace or a ClusterRole in the global namespace. If the \
+const ROLE_DESCRIPTION: &str = "roleRef can reference a Role in the current namespace or a ClusterRole in the global namespace. If the \
                     RoleRef cannot be resolved, the Authorizer must return an error.";
 
 fn validate(obj: &Value, errors: &mut ErrorList) {

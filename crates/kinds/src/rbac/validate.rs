@@ -5,7 +5,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::go;
 use trireme_machinery::names;
 
-use crate::check::{IMMUTABLE, Node, in_order};
+use crate::check::{IMMUTABLE, Node, go_json_object};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 
@@ -17,13 +17,13 @@ pub(super) fn rule(rule: &Node<'_>, namespaced: bool, errors: &mut ErrorList) {
             rule.invalid("nonResourceURLs", "namespaced rules cannot apply to non-resource URLs", errors);
         }
         if ["apiGroups", "resources", "resourceNames"].iter().any(|key| !rule.is_empty(key)) {
-            let why = "rules cannot apply to both regular resources and non-resource URLs";
-            rule.invalid("nonResourceURLs", why, errors);
+            let detail = "rules cannot apply to both regular resources and non-resource URLs";
+            rule.invalid("nonResourceURLs", detail, errors);
         }
         return;
     }
-    rule.required_as("apiGroups", "resource rules must supply at least one api group", errors);
-    rule.required_as("resources", "resource rules must supply at least one resource", errors);
+    rule.required_with_detail("apiGroups", "resource rules must supply at least one api group", errors);
+    rule.required_with_detail("resources", "resource rules must supply at least one resource", errors);
 }
 
 /// Validates a binding.
@@ -38,7 +38,7 @@ pub(super) fn binding(binding: &Node<'_>, namespaced: bool, errors: &mut ErrorLi
         match subject.str("kind") {
             "ServiceAccount" => {
                 if !subject.is_empty("name") {
-                    subject.named("name", names::is_dns1123_subdomain, errors);
+                    subject.check_name("name", names::is_dns1123_subdomain, errors);
                 }
                 subject.always_one_of("apiGroup", &[""], errors);
                 if !namespaced {
@@ -52,12 +52,13 @@ pub(super) fn binding(binding: &Node<'_>, namespaced: bool, errors: &mut ErrorLi
 }
 
 /// A binding's role is immutable.
-pub(super) fn same_role(new: &Value, old: &Value, errors: &mut ErrorList) {
+pub(super) fn immutable_role_ref(new: &Value, old: &Value, errors: &mut ErrorList) {
     if new["roleRef"] != old["roleRef"] {
-        let role = Node::of(new, "roleRef");
+        let role = Node::field(new, "roleRef");
         // Printed as Kubernetes' internal type.
         let json = |key: &str| go::json(&role.str(key).into());
-        let shown = in_order([("APIGroup", json("apiGroup")), ("Kind", json("kind")), ("Name", json("name"))]);
-        errors.push(field::invalid(&role.path, role.value, IMMUTABLE).showing(shown));
+        let formatted =
+            go_json_object([("APIGroup", json("apiGroup")), ("Kind", json("kind")), ("Name", json("name"))]);
+        errors.push(field::invalid(&role.path, role.value, IMMUTABLE).with_formatted_value(formatted));
     }
 }

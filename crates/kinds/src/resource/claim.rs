@@ -4,7 +4,7 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use super::common::{at_most, configuration, fully_qualified, once, tolerations};
+use super::common::{configuration, fully_qualified_name, max_items, tolerations, unique};
 use super::selector::selectors;
 use crate::check::Node;
 
@@ -15,27 +15,27 @@ const MODES: [&str; 2] = ["All", "ExactCount"];
 /// Validates a claim's spec.
 pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
     let devices = spec.get("devices");
-    if at_most(&devices, "requests", MAX_REQUESTS, errors) {
+    if max_items(&devices, "requests", MAX_REQUESTS, errors) {
         let requests = devices.list("requests");
-        requests.iter().for_each(|one| request(one, errors));
-        once(&requests, |request| request.str("name").to_owned(), errors);
+        requests.iter().for_each(|item| request(item, errors));
+        unique(&requests, |request| request.str("name").to_owned(), errors);
     }
-    if at_most(&devices, "constraints", MAX_REQUESTS, errors) {
+    if max_items(&devices, "constraints", MAX_REQUESTS, errors) {
         for constraint in devices.list("constraints") {
             references(&constraint, &devices, errors);
-            match (constraint.given("matchAttribute"), constraint.given("distinctAttribute")) {
+            match (constraint.get_opt("matchAttribute"), constraint.get_opt("distinctAttribute")) {
                 (Some(attribute), _) | (None, Some(attribute)) => {
-                    fully_qualified(attribute.text(), &attribute.path, errors);
+                    fully_qualified_name(attribute.text(), &attribute.path, errors);
                 }
                 (None, None) => {
-                    let why = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields are \
+                    let detail = "exactly one of \"matchAttribute\" or \"distinctAttribute\" is required, but multiple fields are \
                                set";
-                    errors.push(field::required(&constraint.path, why));
+                    errors.push(field::required(&constraint.path, detail));
                 }
             }
         }
     }
-    if at_most(&devices, "config", MAX_REQUESTS, errors) {
+    if max_items(&devices, "config", MAX_REQUESTS, errors) {
         for config in devices.list("config") {
             references(&config, &devices, errors);
             configuration(&config, errors);
@@ -43,30 +43,32 @@ pub(super) fn validate(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn name(name: &str, at: &Path, errors: &mut ErrorList) {
-    errors.extend(names::is_dns1123_label(name).into_iter().map(|why| field::invalid(at, name, why)));
+fn request_name(request_name: &str, at: &Path, errors: &mut ErrorList) {
+    errors.extend(
+        names::is_dns1123_label(request_name).into_iter().map(|detail| field::invalid(at, request_name, detail)),
+    );
 }
 
 fn request(request: &Node<'_>, errors: &mut ErrorList) {
-    name(request.str("name"), &request.path.child("name"), errors);
+    request_name(request.str("name"), &request.path.child("name"), errors);
     let alternatives = request.list("firstAvailable");
-    match (request.given("exactly"), alternatives.is_empty()) {
+    match (request.get_opt("exactly"), alternatives.is_empty()) {
         (None, true) => {
             errors.push(field::required(&request.path, "exactly one of `exactly` or `firstAvailable` is required"));
         }
         (Some(exactly), true) => devices(&exactly, errors),
         (None, false) => {
-            if at_most(request, "firstAvailable", MAX_ALTERNATIVES, errors) {
+            if max_items(request, "firstAvailable", MAX_ALTERNATIVES, errors) {
                 for alternative in &alternatives {
-                    name(alternative.str("name"), &alternative.path.child("name"), errors);
+                    request_name(alternative.str("name"), &alternative.path.child("name"), errors);
                     devices(alternative, errors);
                 }
-                once(&alternatives, |alternative| alternative.str("name").to_owned(), errors);
+                unique(&alternatives, |alternative| alternative.str("name").to_owned(), errors);
             }
         }
         (Some(exactly), false) => {
-            let why = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
-            errors.push(field::invalid(&request.path, &(), why));
+            let detail = "exactly one of `exactly` or `firstAvailable` is required, but multiple fields are set";
+            errors.push(field::invalid(&request.path, &(), detail));
             // Errors in individual fields are still reported.
             for part in alternatives.iter().chain([&exactly]) {
                 part.required("deviceClassName", errors);
@@ -78,50 +80,52 @@ fn request(request: &Node<'_>, errors: &mut ErrorList) {
 }
 
 /// Validates a request for a number of devices of a class.
-fn devices(wanted: &Node<'_>, errors: &mut ErrorList) {
-    wanted.required_name("deviceClassName", names::is_dns1123_subdomain, errors);
-    selectors(wanted, errors);
-    let count = wanted.int("count");
-    match wanted.str("allocationMode") {
-        "All" if count != 0 => wanted.invalid("count", "must not be specified when allocationMode is 'All'", errors),
+fn devices(request: &Node<'_>, errors: &mut ErrorList) {
+    request.required_name("deviceClassName", names::is_dns1123_subdomain, errors);
+    selectors(request, errors);
+    let count = request.int("count");
+    match request.str("allocationMode") {
+        "All" if count != 0 => request.invalid("count", "must not be specified when allocationMode is 'All'", errors),
         "All" => {}
         "ExactCount" if count <= 0 => {
-            errors.push(field::invalid(&wanted.path.child("count"), &count, "must be greater than zero"));
+            errors.push(field::invalid(&request.path.child("count"), &count, "must be greater than zero"));
         }
         "ExactCount" => {}
-        _ => wanted.always_one_of("allocationMode", &MODES, errors),
+        _ => request.always_one_of("allocationMode", &MODES, errors),
     }
-    tolerations(wanted, errors);
+    tolerations(request, errors);
 }
 
 /// Validates request references, each of which must name a request of the claim or one of its alternatives.
 pub(super) fn references(parent: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
-    if !at_most(parent, "requests", MAX_REQUESTS, errors) {
+    if !max_items(parent, "requests", MAX_REQUESTS, errors) {
         return;
     }
     let references = parent.list("requests");
-    references.iter().for_each(|one| reference(one, devices, errors));
-    once(&references, |reference| reference.text().to_owned(), errors);
+    references.iter().for_each(|item| reference(item, devices, errors));
+    unique(&references, |reference| reference.text().to_owned(), errors);
 }
 
 /// Validates one request reference.
 pub(super) fn reference(reference: &Node<'_>, devices: &Node<'_>, errors: &mut ErrorList) {
-    let named = |list: Vec<Node<'_>>, name: &str| list.into_iter().any(|one| one.str("name") == name);
-    let has = |reference: &str| match reference.split_once('/') {
-        None => named(devices.list("requests"), reference),
+    let has_name = |list: Vec<Node<'_>>, name: &str| list.into_iter().any(|item| item.str("name") == name);
+    let exists = |reference: &str| match reference.split_once('/') {
+        None => has_name(devices.list("requests"), reference),
         Some((request, alternative)) => {
             let requests = devices.list("requests");
-            requests.iter().any(|one| one.str("name") == request && named(one.list("firstAvailable"), alternative))
+            requests
+                .iter()
+                .any(|item| item.str("name") == request && has_name(item.list("firstAvailable"), alternative))
         }
     };
     let text = reference.text();
     let parts: Vec<&str> = text.split('/').collect();
     if parts.len() <= 2 {
-        parts.iter().for_each(|part| name(part, &reference.path, errors));
+        parts.iter().for_each(|part| request_name(part, &reference.path, errors));
     }
-    if parts.len() > 2 || !has(text) {
-        let why =
+    if parts.len() > 2 || !exists(text) {
+        let detail =
             "must be the name of a request in the claim or the name of a request and a subrequest separated by '/'";
-        errors.push(field::invalid(&reference.path, text, why));
+        errors.push(field::invalid(&reference.path, text, detail));
     }
 }

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, absent, empty, text};
+use crate::defaults::{Object, set_if_absent, set_if_empty, text};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
@@ -13,12 +13,12 @@ pub(crate) const DEFAULTS: &[(&str, DefaultFn)] = &[
 ];
 
 fn request(request: &mut Object) {
-    empty(request, "allocationMode", "ExactCount");
+    set_if_empty(request, "allocationMode", "ExactCount");
     if text(request, "allocationMode") == "ExactCount" {
-        empty(request, "count", 1);
+        set_if_empty(request, "count", 1);
     }
 }
 
 fn taint(taint: &mut Object) {
-    absent(taint, "timeAdded", Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
+    set_if_absent(taint, "timeAdded", Timestamp::now().strftime("%Y-%m-%dT%H:%M:%SZ").to_string());
 }

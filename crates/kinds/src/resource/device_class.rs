@@ -3,7 +3,7 @@
 use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
-use super::common::{at_most, configuration};
+use super::common::{configuration, max_items};
 use super::selector::selectors;
 use crate::check::Node;
 use crate::declarative::is_extended_resource;
@@ -15,20 +15,20 @@ use crate::table::NAME_AND_AGE;
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceClass", "deviceclasses")
         .returns_deleted()
-        .cluster()
-        .names(NameRule::DeclaredSubdomain)
+        .cluster_scoped()
+        .name_rule(NameRule::DeclaredSubdomain)
         .generation()
         .table(NAME_AND_AGE)
         .check(validate)
 }
 
 fn validate(class: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(class, "spec");
+    let spec = Node::field(class, "spec");
     selectors(&spec, errors);
-    if at_most(&spec, "config", 32, errors) {
+    if max_items(&spec, "config", 32, errors) {
         spec.list("config").iter().for_each(|config| configuration(config, errors));
     }
-    if let Some(name) = spec.given("extendedResourceName") {
-        name.is_named(is_extended_resource, errors);
+    if let Some(name) = spec.get_opt("extendedResourceName") {
+        name.check_as_name(is_extended_resource, errors);
     }
 }

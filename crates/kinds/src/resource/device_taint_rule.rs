@@ -15,7 +15,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "DeviceTaintRule", "devicetaintrules")
-        .cluster()
+        .cluster_scoped()
         .generation()
         .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .hooks(DeviceTaintRule)
@@ -31,24 +31,24 @@ impl Hooks for DeviceTaintRule {
 
     fn prepare_update(&self, new: &mut Value, old: &Value, ctx: &Context<'_>) {
         // Toleration seconds count from when the taint got its effect.
-        let (is, was) = (&new["spec"]["taint"], &old["spec"]["taint"]);
-        if is["effect"] != was["effect"] && is["timeAdded"] == was["timeAdded"] {
+        let (taint, old_taint) = (&new["spec"]["taint"], &old["spec"]["taint"]);
+        if taint["effect"] != old_taint["effect"] && taint["timeAdded"] == old_taint["timeAdded"] {
             tree::set(new, &["spec", "taint", "timeAdded"], time::format(ctx.now));
         }
     }
 
     fn validate(&self, rule: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        let spec = Node::of(rule, "spec");
+        let spec = Node::field(rule, "spec");
         let selector = spec.get("deviceSelector");
         if selector.has("driver") {
             selector.csi_driver("driver", &mut errors);
         }
-        if let Some(pool) = selector.given("pool") {
+        if let Some(pool) = selector.get_opt("pool") {
             common::pool(pool.text(), &pool.path, &mut errors);
         }
-        if let Some(device) = selector.given("device") {
-            device.is_named(names::is_dns1123_label, &mut errors);
+        if let Some(device) = selector.get_opt("device") {
+            device.check_as_name(names::is_dns1123_label, &mut errors);
         }
         common::taint(&spec.get("taint"), &mut errors);
         errors
@@ -56,7 +56,7 @@ impl Hooks for DeviceTaintRule {
 }
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    common::conditions(&Node::of(new, "status"), errors);
+    common::conditions(&Node::field(new, "status"), errors);
 }
 
 /// The columns of `kubectl get`.

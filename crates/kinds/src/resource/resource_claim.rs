@@ -8,7 +8,7 @@ use crate::cells;
 use crate::check::Node;
 use crate::declarative::immutable;
 use crate::definition::Definition;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
@@ -16,16 +16,19 @@ pub(crate) fn definition() -> Definition {
         .returns_deleted()
         .status(super::claim_status::strategy())
         .table(TABLE)
-        .check(|claim, errors| claim::validate(&Node::of(claim, "spec"), errors))
+        .check(|claim, errors| claim::validate(&Node::field(claim, "spec"), errors))
         .check_update(|new, old, errors| immutable(&Node::root(new), &Node::root(old), "spec", errors))
 }
 
 /// The columns of `kubectl get`.
 static TABLE: &[TableColumn] = &[
     NAME,
-    column("State", "string", words("A summary of the current state (allocated, pending, reserved, etc.)."), |o, _| {
-        state(o).into()
-    }),
+    column(
+        "State",
+        "string",
+        literal("A summary of the current state (allocated, pending, reserved, etc.)."),
+        |o, _| state(o).into(),
+    ),
     AGE,
 ];
 

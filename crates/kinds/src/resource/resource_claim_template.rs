@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::ErrorList;
 
 use super::claim;
-use crate::check::{Node, immutable_whole};
+use crate::check::{Node, immutable_struct};
 use crate::definition::Definition;
 use crate::metadata;
 use crate::table::NAME_AND_AGE;
@@ -18,12 +18,12 @@ pub(crate) fn definition() -> Definition {
         .check_update(|new, old, errors| {
             validate(new, errors);
             let ty = "resource.v1.ResourceClaimTemplateSpec";
-            immutable_whole(&Node::root(new), &Node::root(old), "spec", ty, errors);
+            immutable_struct(&Node::root(new), &Node::root(old), "spec", ty, errors);
         })
 }
 
 fn validate(template: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(template, "spec");
-    metadata::of_template(&spec.get("metadata"), errors);
+    let spec = Node::field(template, "spec");
+    metadata::validate_template(&spec.get("metadata"), errors);
     claim::validate(&spec.get("spec"), errors);
 }

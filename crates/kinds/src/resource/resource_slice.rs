@@ -14,7 +14,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 pub(crate) fn definition() -> Definition {
     Definition::new("resource.k8s.io", "v1", "ResourceSlice", "resourceslices")
         .returns_deleted()
-        .cluster()
+        .cluster_scoped()
         .generation()
         .hooks(ResourceSlice)
 }
@@ -29,13 +29,13 @@ impl Hooks for ResourceSlice {
 
     fn validate(&self, slice: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        slice::validate(&Node::of(slice, "spec"), None, &mut errors);
+        slice::validate(&Node::field(slice, "spec"), None, &mut errors);
         errors
     }
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        slice::validate(&Node::of(new, "spec"), Some(&Node::of(old, "spec")), &mut errors);
+        slice::validate(&Node::field(new, "spec"), Some(&Node::field(old, "spec")), &mut errors);
         errors
     }
 

@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use trireme_cel::{Env, ObjectType, Sizes, Type};
 use trireme_machinery::field::{self, ErrorList};
 
-use super::common::at_most;
+use super::common::max_items;
 use crate::check::Node;
 
 const MAX_SELECTORS: usize = 32;
@@ -20,12 +20,12 @@ const MAX_COST: u64 = 1_000_000;
 const MAX_ENTRIES: u64 = 32;
 
 /// `device`, with its driver, attributes and capacities by domain and name.
-static NAMES: LazyLock<Env> = LazyLock::new(|| {
-    let named = |of: Type| Type::map(Type::String, Type::map(Type::String, of));
+static ENV: LazyLock<Env> = LazyLock::new(|| {
+    let by_domain = |value: Type| Type::map(Type::String, Type::map(Type::String, value));
     let fields = [
         ("driver", Type::String),
-        ("attributes", named(Type::Dyn)),
-        ("capacity", named(Type::opaque("kubernetes.Quantity"))),
+        ("attributes", by_domain(Type::Dyn)),
+        ("capacity", by_domain(Type::opaque("kubernetes.Quantity"))),
         ("allowMultipleAllocations", Type::Bool),
     ];
     let fields = fields.map(|(name, ty)| (Arc::from(name), ty)).into();
@@ -33,9 +33,9 @@ static NAMES: LazyLock<Env> = LazyLock::new(|| {
     Env::kubernetes().bindings().variable("device", Type::Object(Arc::new(device)))
 });
 
-struct Device;
+struct DeviceSizes;
 
-impl Sizes for Device {
+impl Sizes for DeviceSizes {
     fn max(&self, path: &[Rc<str>]) -> Option<u64> {
         match path.iter().map(|step| &**step).collect::<Vec<_>>().as_slice() {
             ["device", "attributes" | "capacity"] | ["device", "attributes" | "capacity", "@values"] => {
@@ -48,12 +48,12 @@ impl Sizes for Device {
 
 /// Validates a list of selectors.
 pub(super) fn selectors(parent: &Node<'_>, errors: &mut ErrorList) {
-    if !at_most(parent, "selectors", MAX_SELECTORS, errors) {
+    if !max_items(parent, "selectors", MAX_SELECTORS, errors) {
         return;
     }
     for selector in parent.list("selectors") {
-        let Some(cel) = selector.given("cel") else {
-            selector.required_one_given("cel", errors);
+        let Some(cel) = selector.get_opt("cel") else {
+            selector.required_non_null("cel", errors);
             continue;
         };
         let text = cel.str("expression");
@@ -62,13 +62,13 @@ pub(super) fn selectors(parent: &Node<'_>, errors: &mut ErrorList) {
             errors.push(field::too_long(&at, MAX_LENGTH));
             continue;
         }
-        match NAMES.compile(text) {
-            Err(error) => errors.push(field::invalid(&at, text, error.refusal())),
+        match ENV.compile(text) {
+            Err(error) => errors.push(field::invalid(&at, text, error.rejection_message())),
             Ok(expression) if !matches!(expression.output(), Type::Bool | Type::Dyn) => {
-                let why = format!("must evaluate to bool or the unknown type, not {}", expression.output());
-                errors.push(field::invalid(&at, text, why));
+                let detail = format!("must evaluate to bool or the unknown type, not {}", expression.output());
+                errors.push(field::invalid(&at, text, detail));
             }
-            Ok(expression) if expression.cost(&Device).max > MAX_COST => {
+            Ok(expression) if expression.cost(&DeviceSizes).max > MAX_COST => {
                 errors.push(field::forbidden(&at, "too complex, exceeds cost limit"));
             }
             Ok(_) => {}
@@ -91,7 +91,7 @@ mod tests {
 
     /// The expressions from the documentation and from `k8s.io/dynamic-resource-allocation/cel`, with recorded errors.
     #[test]
-    fn selectors_are_about_devices() {
+    fn selectors_are_type_checked() {
         for expression in [
             "device.driver == 'dra.example.com'",
             "device.attributes['dra.example.com'].family == 'gpu' && device.allowMultipleAllocations",

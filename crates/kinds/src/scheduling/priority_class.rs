@@ -13,8 +13,8 @@ use trireme_machinery::path::Path;
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("scheduling.k8s.io", "v1", "PriorityClass", "priorityclasses")
-        .cluster()
-        .short(&["pc"])
+        .cluster_scoped()
+        .short_names(&["pc"])
         .generation()
         .hooks(PriorityClass)
 }
@@ -39,11 +39,11 @@ impl Hooks for PriorityClass {
 
     fn validate_update(&self, new: &Value, old: &Value, _: &Context<'_>) -> ErrorList {
         let mut errors = ErrorList::new();
-        let (is, was) = (Node::root(new), Node::root(old));
-        if is.int("value") != was.int("value") {
-            is.forbidden("value", "may not be changed in an update.", &mut errors);
+        let (class, old_class) = (Node::root(new), Node::root(old));
+        if class.int("value") != old_class.int("value") {
+            class.forbidden("value", "may not be changed in an update.", &mut errors);
         }
-        immutable(&is, &was, "preemptionPolicy", &mut errors);
+        immutable(&class, &old_class, "preemptionPolicy", &mut errors);
         errors
     }
 }
@@ -53,7 +53,7 @@ static TABLE: &[TableColumn] = &[
     NAME,
     column("Value", "integer", field("scheduling.v1.PriorityClass", "value"), |o, _| cells::number(o, "value")),
     column("Global-Default", "boolean", field("scheduling.v1.PriorityClass", "globalDefault"), |o, _| {
-        cells::truth(o, "globalDefault", false)
+        cells::boolean(o, "globalDefault", false)
     }),
     AGE,
     column("PreemptionPolicy", "string", field("scheduling.v1.PriorityClass", "preemptionPolicy"), |o, _| {
@@ -61,30 +61,35 @@ static TABLE: &[TableColumn] = &[
     }),
 ];
 
-const HIGHEST_OF_USERS: i64 = 1_000_000_000;
-const SYSTEM: &[(&str, i64)] =
-    &[("system-node-critical", 2 * HIGHEST_OF_USERS + 1000), ("system-cluster-critical", 2 * HIGHEST_OF_USERS)];
+const HIGHEST_USER_PRIORITY: i64 = 1_000_000_000;
+const SYSTEM_CLASSES: &[(&str, i64)] = &[
+    ("system-node-critical", 2 * HIGHEST_USER_PRIORITY + 1000),
+    ("system-cluster-critical", 2 * HIGHEST_USER_PRIORITY),
+];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let root = Node::root(obj);
     let (name, value) = (meta::name(obj), root.int("value"));
     if name.starts_with("system-") {
-        let wrong = match SYSTEM.iter().find(|(known, _)| *known == name) {
+        let problem = match SYSTEM_CLASSES.iter().find(|(system_name, _)| *system_name == name) {
             None => Some(format!("{name} is not a known system priority class")),
-            Some((_, fixed)) if *fixed != value => Some(format!("value of {name} PriorityClass must be {fixed}")),
+            Some((_, expected)) if *expected != value => {
+                Some(format!("value of {name} PriorityClass must be {expected}"))
+            }
             Some(_) if root.flag("globalDefault") => {
                 Some(format!("globalDefault of {name} PriorityClass must be false"))
             }
             Some(_) => None,
         };
-        if let Some(wrong) = wrong {
-            let why =
-                format!("priority class names with 'system-' prefix are reserved for system use only. error: {wrong}");
-            errors.push(field::forbidden(&Path::new("metadata").child("name"), why));
+        if let Some(problem) = problem {
+            let detail = format!(
+                "priority class names with 'system-' prefix are reserved for system use only. error: {problem}"
+            );
+            errors.push(field::forbidden(&Path::new("metadata").child("name"), detail));
         }
-    } else if value > HIGHEST_OF_USERS {
-        let why = format!("maximum allowed value of a user defined priority is {HIGHEST_OF_USERS}");
-        root.forbidden("value", &why, errors);
+    } else if value > HIGHEST_USER_PRIORITY {
+        let detail = format!("maximum allowed value of a user defined priority is {HIGHEST_USER_PRIORITY}");
+        root.forbidden("value", &detail, errors);
     }
     root.one_of("preemptionPolicy", &["PreemptLowerPriority", "Never"], errors);
 }

@@ -16,7 +16,7 @@ use crate::table::{AGE, NAME, TableColumn, column, field};
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSIDriver", "csidrivers")
         .returns_deleted()
-        .cluster()
+        .cluster_scoped()
         .conditional_update()
         .hooks(CsiDriver)
 }
@@ -30,10 +30,10 @@ impl Hooks for CsiDriver {
     }
 
     fn warnings(&self, driver: &Value, old: Option<&Value>, _: &Context<'_>) -> Vec<String> {
-        let spec = Node::of(driver, "spec");
+        let spec = Node::field(driver, "spec");
         let unsafe_tokens = !spec.is_empty("tokenRequests") && !spec.has("serviceAccountTokenInSecrets");
-        let are_new = old.is_none_or(|old| old["spec"]["tokenRequests"] != spec.value["tokenRequests"]);
-        let message = (are_new && unsafe_tokens).then(|| {
+        let requests_changed = old.is_none_or(|old| old["spec"]["tokenRequests"] != spec.value["tokenRequests"]);
+        let message = (requests_changed && unsafe_tokens).then(|| {
             "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set to true to prevent possible \
              logging of tokens in volume attributes"
                 .to_owned()
@@ -49,12 +49,12 @@ impl Hooks for CsiDriver {
 
     fn validate_update(&self, new: &Value, old: &Value, ctx: &Context<'_>) -> ErrorList {
         let mut errors = self.validate(new, ctx);
-        let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-        if is.get("attachRequired").value != was.get("attachRequired").value {
-            let at = is.path.child("attachedRequired");
-            errors.push(field::invalid(&at, is.get("attachRequired").value, IMMUTABLE));
+        let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+        if spec.get("attachRequired").value != old_spec.get("attachRequired").value {
+            let at = spec.path.child("attachedRequired");
+            errors.push(field::invalid(&at, spec.get("attachRequired").value, IMMUTABLE));
         }
-        immutable(&is, &was, "volumeLifecycleModes", &mut errors);
+        immutable(&spec, &old_spec, "volumeLifecycleModes", &mut errors);
         errors
     }
 
@@ -70,19 +70,19 @@ impl Hooks for CsiDriver {
 static TABLE: &[TableColumn] = &[
     NAME,
     column("AttachRequired", "boolean", field("storage.v1.CSIDriverSpec", "attachRequired"), |o, _| {
-        cells::truth(o, "spec.attachRequired", true)
+        cells::boolean(o, "spec.attachRequired", true)
     }),
     column("PodInfoOnMount", "boolean", field("storage.v1.CSIDriverSpec", "podInfoOnMount"), |o, _| {
-        cells::truth(o, "spec.podInfoOnMount", false)
+        cells::boolean(o, "spec.podInfoOnMount", false)
     }),
     column("StorageCapacity", "boolean", field("storage.v1.CSIDriverSpec", "storageCapacity"), |o, _| {
-        cells::truth(o, "spec.storageCapacity", false)
+        cells::boolean(o, "spec.storageCapacity", false)
     }),
     column("TokenRequests", "string", field("storage.v1.CSIDriverSpec", "tokenRequests"), |o, _| {
         token_requests(o).into()
     }),
     column("RequiresRepublish", "boolean", field("storage.v1.CSIDriverSpec", "requiresRepublish"), |o, _| {
-        cells::truth(o, "spec.requiresRepublish", false)
+        cells::boolean(o, "spec.requiresRepublish", false)
     }),
     column("Modes", "string", field("storage.v1.CSIDriverSpec", "volumeLifecycleModes"), |o, _| modes(o).into()),
     AGE,
@@ -100,19 +100,19 @@ fn modes(driver: &Value) -> String {
     if modes.is_empty() { "<none>".to_owned() } else { modes.join(",") }
 }
 
-const MIN_PERIOD: i64 = 10;
+const MIN_UPDATE_PERIOD_SECONDS: i64 = 10;
 const MIN_TOKEN_SECONDS: i64 = 600;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
-    for (key, said) in [
+    let spec = Node::field(obj, "spec");
+    for (key, error_key) in [
         ("attachRequired", "attachedRequired"),
         ("podInfoOnMount", "podInfoOnMount"),
         ("storageCapacity", "storageCapacity"),
         ("seLinuxMount", "seLinuxMount"),
     ] {
         if !spec.has(key) {
-            errors.push(field::required(&spec.path.child(said), ""));
+            errors.push(field::required(&spec.path.child(error_key), ""));
         }
     }
     spec.one_of("fsGroupPolicy", &["File", "None", "ReadWriteOnceWithFSType"], errors);
@@ -136,12 +136,12 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     for mode in modes.items().iter().filter(|m| !matches!(m.text(), "Persistent" | "Ephemeral")) {
         errors.push(field::not_supported(&modes.path, mode.text(), ["Persistent", "Ephemeral"]));
     }
-    if spec.opt_int("nodeAllocatableUpdatePeriodSeconds").is_some_and(|n| n < MIN_PERIOD) {
-        let why = "must be greater than or equal to 10 seconds";
-        spec.invalid("nodeAllocatableUpdatePeriodSeconds", why, errors);
+    if spec.opt_int("nodeAllocatableUpdatePeriodSeconds").is_some_and(|n| n < MIN_UPDATE_PERIOD_SECONDS) {
+        let detail = "must be greater than or equal to 10 seconds";
+        spec.invalid("nodeAllocatableUpdatePeriodSeconds", detail, errors);
     }
     if spec.has("serviceAccountTokenInSecrets") && spec.is_empty("tokenRequests") {
-        let why = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
-        spec.invalid("serviceAccountTokenInSecrets", why, errors);
+        let detail = "serviceAccountTokenInSecrets is set but no tokenRequests are specified";
+        spec.invalid("serviceAccountTokenInSecrets", detail, errors);
     }
 }

@@ -7,7 +7,7 @@ use crate::check::{IMMUTABLE, Node};
 use crate::definition::Definition;
 use crate::internal;
 use crate::strategy::Strategy;
-use crate::table::{AGE, NAME, TableColumn, column, words};
+use crate::table::{AGE, NAME, TableColumn, column, literal};
 use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
@@ -16,7 +16,7 @@ use trireme_machinery::names;
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "CSINode", "csinodes")
         .returns_deleted()
-        .cluster()
+        .cluster_scoped()
         .status(Strategy::unchecked().resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
@@ -30,21 +30,21 @@ static TABLE: &[TableColumn] = &[
     column(
         "Drivers",
         "integer",
-        words("Drivers indicates the number of CSI drivers registered on the node"),
+        literal("Drivers indicates the number of CSI drivers registered on the node"),
         |o, _| cells::count(o, "spec.drivers"),
     ),
     AGE,
 ];
 
-const MAX_NODE_ID: usize = 256;
+const MAX_NODE_ID_LEN: usize = 256;
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for driver in Node::of(obj, "spec").list("drivers") {
+    for driver in Node::field(obj, "spec").list("drivers") {
         driver.csi_driver("name", errors);
         driver.required("nodeID", errors);
-        if driver.str("nodeID").len() > MAX_NODE_ID {
-            driver.invalid("nodeID", format!("must be {MAX_NODE_ID} characters or less"), errors);
+        if driver.str("nodeID").len() > MAX_NODE_ID_LEN {
+            driver.invalid("nodeID", format!("must be {MAX_NODE_ID_LEN} characters or less"), errors);
         }
         driver.get("allocatable").nonnegative("count", errors);
         let name = driver.str("name");
@@ -69,20 +69,20 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    let but_count = |driver: &Node<'_>| {
+    let without_allocatable = |driver: &Node<'_>| {
         let mut copy = driver.value.clone();
         if let Some(map) = copy.as_object_mut() {
             map.remove("allocatable");
         }
         copy
     };
-    let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
-    for driver in is.list("drivers") {
-        let before = was.list("drivers").into_iter().find(|d| d.str("name") == driver.str("name"));
-        if before.is_some_and(|before| but_count(&before) != but_count(&driver)) {
+    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
+    for driver in spec.list("drivers") {
+        let old_driver = old_spec.list("drivers").into_iter().find(|d| d.str("name") == driver.str("name"));
+        if old_driver.is_some_and(|old_driver| without_allocatable(&old_driver) != without_allocatable(&driver)) {
             errors.push(
-                field::invalid(&is.path.child("drivers"), driver.value, IMMUTABLE)
-                    .showing(internal::shown("storage.v1.CSINodeDriver", &but_count(&driver))),
+                field::invalid(&spec.path.child("drivers"), driver.value, IMMUTABLE)
+                    .with_formatted_value(internal::format("storage.v1.CSINodeDriver", &without_allocatable(&driver))),
             );
         }
     }

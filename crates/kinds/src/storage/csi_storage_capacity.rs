@@ -21,7 +21,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     if root.has("nodeTopology") {
         root.selector("nodeTopology", errors);
     }
-    root.named("storageClassName", names::is_dns1123_subdomain, errors);
+    root.check_name("storageClassName", names::is_dns1123_subdomain, errors);
     if root.get("capacity").quantity().is_some_and(|q| q.is_negative()) {
         root.invalid("capacity", NOT_NEGATIVE, errors);
     }
@@ -36,10 +36,12 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 /// Warns about deprecated Node labels.
 fn warnings(capacity: &Value) -> Vec<String> {
-    let (topology, mut warnings) = (Node::of(capacity, "nodeTopology"), Vec::new());
+    let (topology, mut warnings) = (Node::field(capacity, "nodeTopology"), Vec::new());
     pod_warnings::expressions(&topology, false, &mut warnings);
     for (key, _) in topology.entries("matchLabels") {
-        warnings.extend(pod_warnings::old_label(key).map(|why| format!("nodeTopology.matchLabels.{key}: {why}")));
+        warnings.extend(
+            pod_warnings::label_deprecation(key).map(|message| format!("nodeTopology.matchLabels.{key}: {message}")),
+        );
     }
     warnings
 }

@@ -3,25 +3,25 @@
 use serde_json::json;
 use trireme_machinery::schema::DefaultFn;
 
-use crate::defaults::{Object, absent, empty, ensure};
+use crate::defaults::{Object, ensure, set_if_absent, set_if_empty};
 
 /// The defaulting functions, by type name.
 pub(crate) const DEFAULTS: &[(&str, DefaultFn)] =
     &[("storage.v1.StorageClass", storage_class), ("storage.v1.CSIDriver", csi_driver)];
 
 fn storage_class(class: &mut Object) {
-    absent(class, "reclaimPolicy", "Delete");
-    absent(class, "volumeBindingMode", "Immediate");
+    set_if_absent(class, "reclaimPolicy", "Delete");
+    set_if_absent(class, "volumeBindingMode", "Immediate");
 }
 
 fn csi_driver(driver: &mut Object) {
     let Some(spec) = ensure(driver, "spec") else { return };
-    absent(spec, "attachRequired", true);
-    absent(spec, "podInfoOnMount", false);
-    absent(spec, "storageCapacity", false);
-    absent(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
-    empty(spec, "volumeLifecycleModes", json!(["Persistent"]));
-    absent(spec, "requiresRepublish", false);
-    absent(spec, "seLinuxMount", false);
-    absent(spec, "preventPodSchedulingIfMissing", false);
+    set_if_absent(spec, "attachRequired", true);
+    set_if_absent(spec, "podInfoOnMount", false);
+    set_if_absent(spec, "storageCapacity", false);
+    set_if_absent(spec, "fsGroupPolicy", "ReadWriteOnceWithFSType");
+    set_if_empty(spec, "volumeLifecycleModes", json!(["Persistent"]));
+    set_if_absent(spec, "requiresRepublish", false);
+    set_if_absent(spec, "seLinuxMount", false);
+    set_if_absent(spec, "preventPodSchedulingIfMissing", false);
 }

@@ -15,8 +15,8 @@ use trireme_machinery::names;
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "StorageClass", "storageclasses")
         .returns_deleted()
-        .cluster()
-        .short(&["sc"])
+        .cluster_scoped()
+        .short_names(&["sc"])
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
@@ -36,7 +36,7 @@ static TABLE: &[TableColumn] = &[
         cells::text_or(o, "volumeBindingMode", "Immediate")
     }),
     column("AllowVolumeExpansion", "string", field("storage.v1.StorageClass", "allowVolumeExpansion"), |o, _| {
-        cells::truth(o, "allowVolumeExpansion", false)
+        cells::boolean(o, "allowVolumeExpansion", false)
     }),
     AGE,
 ];
@@ -53,12 +53,12 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
         None => errors.push(field::required(&mode.path, "")),
         Some(_) => root.one_of("volumeBindingMode", &["Immediate", "WaitForFirstConsumer"], errors),
     }
-    topologies(&root, errors);
+    validate_topologies(&root, errors);
 }
 
 /// Terms must be distinct. Kubernetes treats an empty term as a duplicate.
-fn topologies(root: &Node<'_>, errors: &mut ErrorList) {
-    let mut before = vec![BTreeMap::new()];
+fn validate_topologies(root: &Node<'_>, errors: &mut ErrorList) {
+    let mut seen = vec![BTreeMap::new()];
     for term in root.list("allowedTopologies") {
         let mut requirements: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
         let expressions = term.get("matchLabelExpressions");
@@ -71,15 +71,15 @@ fn topologies(root: &Node<'_>, errors: &mut ErrorList) {
                 }
             }
             let key = expression.str("key");
-            expression.named("key", names::is_qualified_name, errors);
+            expression.check_name("key", names::is_qualified_name, errors);
             if requirements.insert(key, values).is_some() {
                 errors.push(field::duplicate(&expression.path.child("key"), key));
             }
         }
-        if before.contains(&requirements) {
+        if seen.contains(&requirements) {
             errors.push(field::duplicate(&expressions.path, ""));
         }
-        before.push(requirements);
+        seen.push(requirements);
     }
 }
 
@@ -96,5 +96,5 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 fn warnings(class: &Value) -> Vec<String> {
     let terms = Node::root(class).list("allowedTopologies");
     let keys = terms.iter().flat_map(|term| term.list("matchLabelExpressions")).map(|expression| expression.get("key"));
-    keys.filter_map(|key| Some(format!("{}: {}", key.path, pod_warnings::old_label(key.text())?))).collect()
+    keys.filter_map(|key| Some(format!("{}: {}", key.path, pod_warnings::label_deprecation(key.text())?))).collect()
 }

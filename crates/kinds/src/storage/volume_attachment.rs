@@ -15,7 +15,7 @@ use trireme_machinery::names;
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttachment", "volumeattachments")
         .returns_deleted()
-        .cluster()
+        .cluster_scoped()
         .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
@@ -29,7 +29,7 @@ static TABLE: &[TableColumn] = &[
     column("Attacher", "string", field("storage.v1.VolumeAttachmentSpec", "attacher"), |o, _| {
         cells::text(o, "spec.attacher")
     })
-    .formatted("name"),
+    .with_format("name"),
     column("PV", "string", field("storage.v1.VolumeAttachmentSource", "persistentVolumeName"), |o, _| {
         cells::text(o, "spec.source.persistentVolumeName")
     }),
@@ -37,40 +37,40 @@ static TABLE: &[TableColumn] = &[
         cells::text(o, "spec.nodeName")
     }),
     column("Attached", "boolean", field("storage.v1.VolumeAttachmentStatus", "attached"), |o, _| {
-        cells::truth(o, "status.attached", false)
+        cells::boolean(o, "status.attached", false)
     }),
     AGE,
 ];
 
 fn validate(obj: &Value, errors: &mut ErrorList) {
-    let spec = Node::of(obj, "spec");
+    let spec = Node::field(obj, "spec");
     declarative::driver(&spec, "attacher", errors);
     let source = spec.get("source");
-    const ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
-    match (source.given("inlineVolumeSpec"), source.given("persistentVolumeName")) {
-        (None, None) => errors.push(field::required(&source.path, ONE)),
-        (Some(_), Some(_)) => errors.push(field::forbidden(&source.path, ONE)),
+    const EXACTLY_ONE: &str = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
+    match (source.get_opt("inlineVolumeSpec"), source.get_opt("persistentVolumeName")) {
+        (None, None) => errors.push(field::required(&source.path, EXACTLY_ONE)),
+        (Some(_), Some(_)) => errors.push(field::forbidden(&source.path, EXACTLY_ONE)),
         (None, Some(name)) => {
             if name.text().is_empty() {
                 errors.push(field::required(&name.path, "must specify non empty persistentVolumeName"));
             }
         }
-        (Some(volume), None) => inline_volume(&volume, errors),
+        (Some(volume), None) => validate_inline_volume(&volume, errors),
     }
-    spec.named("nodeName", names::is_dns1123_subdomain, errors);
-    if let Some(name) = source.given("persistentVolumeName") {
-        name.is_named(names::is_dns1123_subdomain, errors);
+    spec.check_name("nodeName", names::is_dns1123_subdomain, errors);
+    if let Some(name) = source.get_opt("persistentVolumeName") {
+        name.check_as_name(names::is_dns1123_subdomain, errors);
     }
 }
 
 /// Validates an inline volume that was translated to CSI. It may not have the fields that bind a PersistentVolume to a
 /// claim.
-fn inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
+fn validate_inline_volume(volume: &Node<'_>, errors: &mut ErrorList) {
     const INLINE: &str = "in the context of inline volumes";
     for key in ["claimRef", "capacity", "nodeAffinity", "storageClassName"] {
         volume.forbidden(key, &format!("may not be specified {INLINE}"), errors);
     }
-    volume.required_as("csi", &format!("has to be specified {INLINE}"), errors);
+    volume.required_with_detail("csi", &format!("has to be specified {INLINE}"), errors);
     pod_spec::access_modes(volume, "", errors);
     if volume.str("persistentVolumeReclaimPolicy") != "Retain" {
         volume.forbidden("persistentVolumeReclaimPolicy", &format!("may only be Retain {INLINE}"), errors);
@@ -87,18 +87,18 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     immutable(&new, &old, "spec", errors);
 }
 
-const MAX_METADATA: usize = 256 * 1024;
-const MAX_MESSAGE: usize = 1024;
+const MAX_METADATA_BYTES: usize = 256 * 1024;
+const MAX_MESSAGE_BYTES: usize = 1024;
 
 fn validate_status(new: &Value, _: &Value, errors: &mut ErrorList) {
-    let status = Node::of(new, "status");
+    let status = Node::field(new, "status");
     let size: usize =
         status.entries("attachmentMetadata").iter().map(|(key, value)| key.len() + value.text().len()).sum();
-    if size > MAX_METADATA {
-        errors.push(field::too_long(&status.path.child("attachmentMetadata"), MAX_METADATA));
+    if size > MAX_METADATA_BYTES {
+        errors.push(field::too_long(&status.path.child("attachmentMetadata"), MAX_METADATA_BYTES));
     }
     for error in [status.get("attachError"), status.get("detachError")] {
-        error.max_bytes("message", MAX_MESSAGE, errors);
-        error.within("errorCode", 0, i32::MAX.into(), errors);
+        error.max_bytes("message", MAX_MESSAGE_BYTES, errors);
+        error.in_range("errorCode", 0, i32::MAX.into(), errors);
     }
 }

@@ -12,8 +12,8 @@ use trireme_machinery::path::Path;
 pub(crate) fn definition() -> Definition {
     Definition::new("storage.k8s.io", "v1", "VolumeAttributesClass", "volumeattributesclasses")
         .returns_deleted()
-        .cluster()
-        .short(&["vac"])
+        .cluster_scoped()
+        .short_names(&["vac"])
         .table(TABLE)
         .check(validate)
         .check_update(validate_update)
@@ -32,7 +32,7 @@ fn validate(obj: &Value, errors: &mut ErrorList) {
     let root = Node::root(obj);
     super::validate::driver(&root, "driverName", errors);
     super::validate::parameters(&root, errors);
-    root.required_as("parameters", "must contain at least one key/value pair", errors);
+    root.required_with_detail("parameters", "must contain at least one key/value pair", errors);
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {

@@ -6,15 +6,15 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
 use crate::cells;
-use crate::check::{IMMUTABLE, Node, immutable_whole};
+use crate::check::{IMMUTABLE, Node, immutable_struct};
 use crate::definition::Definition;
 use crate::strategy::Strategy;
-use crate::table::{TableColumn, column, field, words};
+use crate::table::{TableColumn, column, field, literal};
 
 /// The definition of this kind.
 pub(crate) fn definition() -> Definition {
     Definition::new("storagemigration.k8s.io", "v1", "StorageVersionMigration", "storageversionmigrations")
-        .cluster()
+        .cluster_scoped()
         .status(Strategy::checked(validate_status).resets(&["metadata"]))
         .conditional_update()
         .table(TABLE)
@@ -27,8 +27,8 @@ static TABLE: &[TableColumn] = &[
     column("Name", "string", field("io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta", "name"), |o, _| {
         cells::text(o, "metadata.name")
     }),
-    column("Resource", "string", words("GroupResource to migrate"), |o, _| resource(o).into()),
-    column("Status", "string", words("Status of the migration"), |o, _| status(o).into()),
+    column("Resource", "string", literal("GroupResource to migrate"), |o, _| resource(o).into()),
+    column("Status", "string", literal("Status of the migration"), |o, _| status(o).into()),
 ];
 
 fn resource(migration: &Value) -> String {
@@ -39,25 +39,25 @@ fn resource(migration: &Value) -> String {
 
 fn status(migration: &Value) -> &'static str {
     let states = ["Succeeded", "Failed", "Running"];
-    states.into_iter().find(|s| conditions::holds(migration, s)).unwrap_or("Pending")
+    states.into_iter().find(|s| conditions::is_true(migration, s)).unwrap_or("Pending")
 }
 
 fn validate(migration: &Value, errors: &mut ErrorList) {
-    let resource = Node::of(migration, "spec").get("resource");
-    resource.required_as("resource", "resource is required to be set", errors);
-    for (key, wrong) in [
+    let resource = Node::field(migration, "spec").get("resource");
+    resource.required_with_detail("resource", "resource is required to be set", errors);
+    for (key, messages) in [
         ("resource", names::is_dns1035_label(resource.str("resource"))),
         ("group", names::is_dns1123_subdomain(resource.str("group"))),
     ] {
-        if !resource.is_empty(key) && !wrong.is_empty() {
-            resource.invalid(key, wrong.join(","), errors);
+        if !resource.is_empty(key) && !messages.is_empty() {
+            resource.invalid(key, messages.join(","), errors);
         }
     }
 }
 
 fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
     validate(new, errors);
-    immutable_whole(
+    immutable_struct(
         &Node::root(new),
         &Node::root(old),
         "spec",
@@ -68,21 +68,21 @@ fn validate_update(new: &Value, old: &Value, errors: &mut ErrorList) {
 
 /// A migration has one starting version and one outcome.
 fn validate_status(new: &Value, old: &Value, errors: &mut ErrorList) {
-    let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
-    let version = is.str("resourceVersion");
+    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    let version = status.str("resourceVersion");
     if version.starts_with('0') || !version.chars().all(|c| c.is_ascii_digit()) {
-        is.invalid("resourceVersion", format!("resource version is not well formed: {version}"), errors);
+        status.invalid("resourceVersion", format!("resource version is not well formed: {version}"), errors);
     }
-    crate::conditions::validate(&is, errors);
-    if !was.is_empty("resourceVersion") && version != was.str("resourceVersion") {
-        errors.push(field::invalid(&is.path.child("resourceVersion"), version, IMMUTABLE));
+    crate::conditions::validate(&status, errors);
+    if !old_status.is_empty("resourceVersion") && version != old_status.str("resourceVersion") {
+        errors.push(field::invalid(&status.path.child("resourceVersion"), version, IMMUTABLE));
     }
-    if conditions::holds(new, "Succeeded") && conditions::holds(new, "Failed") {
-        is.invalid("conditions", "Both success and failed conditions cannot be true at the same time", errors);
+    if conditions::is_true(new, "Succeeded") && conditions::is_true(new, "Failed") {
+        status.invalid("conditions", "Both success and failed conditions cannot be true at the same time", errors);
     }
-    for (ty, called) in [("Succeeded", "Success"), ("Failed", "Failed")] {
-        if conditions::holds(old, ty) && !conditions::holds(new, ty) {
-            is.invalid("conditions", format!("{called} condition cannot be set to false once it is true"), errors);
+    for (ty, label) in [("Succeeded", "Success"), ("Failed", "Failed")] {
+        if conditions::is_true(old, ty) && !conditions::is_true(new, ty) {
+            status.invalid("conditions", format!("{label} condition cannot be set to false once it is true"), errors);
         }
     }
 }

@@ -5,9 +5,9 @@ use base64::engine::general_purpose::STANDARD;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;
 
-use super::{NOW, Written, create, true_conditions};
+use super::{NOW, WriteResult, create, true_conditions};
 
-fn request(tamper: fn(&mut Vec<u8>)) -> Written {
+fn request(tamper: fn(&mut Vec<u8>)) -> WriteResult {
     let mut der = CertificateParams::default().serialize_request(&KeyPair::generate().unwrap()).unwrap().der().to_vec();
     tamper(&mut der);
     let pem =
@@ -17,37 +17,37 @@ fn request(tamper: fn(&mut Vec<u8>)) -> Written {
 }
 
 #[test]
-fn a_request_is_signed_with_its_key() {
-    request(|der| *der.last_mut().unwrap() ^= 1).refused("x509: ECDSA verification failure");
-    request(|der| der.truncate(9)).refused("spec.request: Invalid value");
+fn rejects_a_request_with_a_bad_signature() {
+    request(|der| *der.last_mut().unwrap() ^= 1).rejected("x509: ECDSA verification failure");
+    request(|der| der.truncate(9)).rejected("spec.request: Invalid value");
 }
 
 #[test]
-fn a_verdict_is_given_through_approval_and_stays() {
-    let verdict = |ty| json!({"status": {"conditions": true_conditions(&[ty])}});
+fn decision_requires_the_approval_subresource_and_is_final() {
+    let decision = |ty| json!({"status": {"conditions": true_conditions(&[ty])}});
     let pending = request(|_| {}).accepted();
-    pending.patch("status", verdict("Approved")).refused(r#"updates may not add a condition of type "Approved""#);
-    assert_eq!(pending.patch("", verdict("Approved")).spec(json!({"username": "root"})).object, pending.object);
-    let denied = pending.patch("approval", verdict("Denied")).accepted();
-    let filled = json!([{"type": "Denied", "status": "True", "lastUpdateTime": NOW, "lastTransitionTime": NOW}]);
-    assert_eq!(denied.object["status"]["conditions"], filled);
+    pending.patch("status", decision("Approved")).rejected(r#"updates may not add a condition of type "Approved""#);
+    assert_eq!(pending.patch("", decision("Approved")).spec(json!({"username": "root"})).object, pending.object);
+    let denied = pending.patch("approval", decision("Denied")).accepted();
+    let expected = json!([{"type": "Denied", "status": "True", "lastUpdateTime": NOW, "lastTransitionTime": NOW}]);
+    assert_eq!(denied.object["status"]["conditions"], expected);
     for subresource in ["approval", "status"] {
         denied
-            .patch(subresource, verdict("Approved"))
-            .refused(r#"updates may not remove a condition of type "Denied""#);
+            .patch(subresource, decision("Approved"))
+            .rejected(r#"updates may not remove a condition of type "Denied""#);
     }
     let reworded = denied.status(json!({"conditions": [{"type": "Denied", "status": "True", "reason": "Other"}]}));
     assert_eq!(reworded.accepted().object, denied.object);
 }
 
 #[test]
-fn a_certificate_is_issued_through_status_and_once() {
+fn certificate_is_set_once_through_status() {
     let issue = || {
         let certificate = CertificateParams::default().self_signed(&KeyPair::generate().unwrap()).unwrap();
         json!({"certificate": STANDARD.encode(certificate.pem())})
     };
     let pending = request(|_| {});
     assert_eq!(pending.patch("approval", json!({"status": issue()})).object, pending.object);
-    pending.status(json!({"certificate": "YQ=="})).refused("must contain at least one CERTIFICATE PEM block");
-    pending.status(issue()).accepted().status(issue()).refused("updates may not modify existing certificate content");
+    pending.status(json!({"certificate": "YQ=="})).rejected("must contain at least one CERTIFICATE PEM block");
+    pending.status(issue()).accepted().status(issue()).rejected("updates may not modify existing certificate content");
 }

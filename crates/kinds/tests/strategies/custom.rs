@@ -1,14 +1,13 @@
-//! Definitions and their custom resources. The expected values are the responses of kube-apiserver 1.37.2 for these
-//! schemas.
+//! CRDs and their custom resources. The expected values are the responses of kube-apiserver 1.37.2 for these schemas.
 
 use serde_json::{Value, json};
 use trireme_kinds::custom;
 
-use super::{Written, context, create, true_conditions};
-use crate::validation::with;
+use super::{WriteResult, context, create, true_conditions};
+use crate::validation::merge_json;
 
 /// A definition whose objects have a `spec` of this schema.
-fn define(spec: &Value) -> Written {
+fn define(spec: &Value) -> WriteResult {
     let version = json!({
         "name": "v1", "served": true, "storage": true, "schema": {"openAPIV3Schema": object(json!({"spec": spec}))},
         "subresources": {"scale": {"specReplicasPath": ".spec.r", "statusReplicasPath": ".status.r", "labelSelectorPath": ".spec.s"}},
@@ -19,7 +18,7 @@ fn define(spec: &Value) -> Written {
 }
 
 /// The errors for updating a `spec` with this schema from `old`.
-fn mistakes(schema: &Value, new: Value, old: Value) -> String {
+fn update_errors(schema: &Value, new: Value, old: Value) -> String {
     let mut definition = define(schema).accepted().object;
     definition["status"] =
         json!({"acceptedNames": definition["spec"]["names"], "conditions": true_conditions(&["Established"])});
@@ -32,49 +31,49 @@ fn object(properties: Value) -> Value {
     json!({"type": "object", "properties": properties})
 }
 
-fn ruled(schema: Value, rule: &str) -> Value {
-    with(&schema, &json!({"x-kubernetes-validations": [{"rule": rule}]}))
+fn with_rule(schema: Value, rule: &str) -> Value {
+    merge_json(&schema, &json!({"x-kubernetes-validations": [{"rule": rule}]}))
 }
 
-fn embedded(more: Value) -> Value {
-    with(
+fn embedded(overrides: Value) -> Value {
+    merge_json(
         &json!({"type": "object", "x-kubernetes-embedded-resource": true, "x-kubernetes-preserve-unknown-fields": true}),
-        &more,
+        &overrides,
     )
 }
 
 #[test]
-fn defaults_keep_the_rules_of_their_schema() {
-    let zero = |rule| define(&ruled(json!({"type": "integer", "default": 0}), rule));
+fn defaults_must_satisfy_schema_rules() {
+    let zero = |rule| define(&with_rule(json!({"type": "integer", "default": 0}), rule));
     zero("self == oldSelf").accepted();
-    zero("self > 1").refused("default: Invalid value: 0: failed rule: self > 1");
-    zero("self > oldSelf").refused("failed rule");
-    define(&embedded(json!({"default": {"apiVersion": "v1"}}))).refused("default.kind: Required value");
+    zero("self > 1").rejected("default: Invalid value: 0: failed rule: self > 1");
+    zero("self > oldSelf").rejected("failed rule");
+    define(&embedded(json!({"default": {"apiVersion": "v1"}}))).rejected("default.kind: Required value");
     define(&embedded(object(json!({"metadata": {"type": "object", "default": {"labels": {"a": "b"}}}})))).accepted();
 }
 
 #[test]
-fn names_and_parts_of_texts_are_cheap() {
-    define(&ruled(embedded(json!({})), "self.metadata.name.contains(self.metadata.name)")).accepted();
-    define(&ruled(json!({"type": "string", "maxLength": 30}), "self.split('/')[0].matches('a+')")).accepted();
+fn rules_on_names_and_substrings_fit_the_cost_budget() {
+    define(&with_rule(embedded(json!({})), "self.metadata.name.contains(self.metadata.name)")).accepted();
+    define(&with_rule(json!({"type": "string", "maxLength": 30}), "self.split('/')[0].matches('a+')")).accepted();
 }
 
 #[test]
-fn rules_name_reserved_words_and_see_no_nulls() {
-    let schema = ruled(object(json!({"namespace": {"type": "string", "nullable": true}})), "has(self.namespace)");
-    assert_eq!(mistakes(&schema, json!({"namespace": "a"}), json!({})), "");
+fn rules_allow_reserved_words_and_treat_null_as_absent() {
+    let schema = with_rule(object(json!({"namespace": {"type": "string", "nullable": true}})), "has(self.namespace)");
+    assert_eq!(update_errors(&schema, json!({"namespace": "a"}), json!({})), "");
     assert_eq!(
-        mistakes(&schema, json!({"namespace": null}), json!({})),
+        update_errors(&schema, json!({"namespace": null}), json!({})),
         "spec: Invalid value: failed rule: has(self.namespace)"
     );
 }
 
 #[test]
 fn value_errors_match_upstream() {
-    let mut pointing =
-        ruled(object(json!({"m": {"type": "object", "additionalProperties": {"type": "string"}}})), "false");
-    pointing["x-kubernetes-validations"][0]["fieldPath"] = ".m['q.r']".into();
-    for (key, schema, value, why) in [
+    let mut with_field_path =
+        with_rule(object(json!({"m": {"type": "object", "additionalProperties": {"type": "string"}}})), "false");
+    with_field_path["x-kubernetes-validations"][0]["fieldPath"] = ".m['q.r']".into();
+    for (key, schema, value, expected) in [
         ("r", json!({"type": "string"}), json!("a"), ".spec.r accessor error: a is of the type string, expected int64"),
         ("s", json!({"type": "integer"}), json!(1), ".spec.s accessor error: 1 is of the type int64, expected string"),
         (
@@ -85,27 +84,27 @@ fn value_errors_match_upstream() {
         ),
         ("a", json!({"type": "integer", "maximum": 1e7}), json!(10_000_001), "less than or equal to 10000000"),
         ("a", json!({"type": "string", "format": "date"}), json!(1), r#"must be of type date: "int64""#),
-        ("a", pointing, json!({}), "spec.a.m[q.r]: Invalid value: failed rule: false"),
+        ("a", with_field_path, json!({}), "spec.a.m[q.r]: Invalid value: failed rule: false"),
     ] {
-        let found = mistakes(&object(json!({key: schema})), json!({key: value}), json!({}));
-        assert!(found.ends_with(why), "{found}");
+        let found = update_errors(&object(json!({key: schema})), json!({key: value}), json!({}));
+        assert!(found.ends_with(expected), "{found}");
     }
 }
 
 #[test]
-fn patterns_have_the_escapes_of_go() {
+fn patterns_support_go_escapes() {
     let schema = object(json!({"a": {"type": "string", "pattern": r"^\<\Q(.\E\012$"}}));
-    assert_eq!(mistakes(&schema, json!({"a": "<(.\n"}), json!({})), "");
+    assert_eq!(update_errors(&schema, json!({"a": "<(.\n"}), json!({})), "");
 }
 
 #[test]
-fn only_lists_with_keys_stay_the_same_in_another_order() {
+fn ratcheting_ignores_order_only_in_map_lists() {
     let reordered = |list: Value, a: Value, b: Value| {
-        mistakes(&object(json!({"l": list})), json!({"l": [b, a]}), json!({"l": [a, b]}))
+        update_errors(&object(json!({"l": list})), json!({"l": [b, a]}), json!({"l": [a, b]}))
     };
     let item = json!({"type": "object", "required": ["k"], "properties": {"k": {"type": "string"}}});
     let keyed = json!({"type": "array", "items": item, "maxItems": 1, "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["k"]});
-    assert_eq!(reordered(ruled(keyed, "size(self) < 2"), json!({"k": "a"}), json!({"k": "b"})), "");
-    let set = json!({"type": "array", "items": ruled(json!({"type": "integer"}), "self > 4"), "x-kubernetes-list-type": "set"});
+    assert_eq!(reordered(with_rule(keyed, "size(self) < 2"), json!({"k": "a"}), json!({"k": "b"})), "");
+    let set = json!({"type": "array", "items": with_rule(json!({"type": "integer"}), "self > 4"), "x-kubernetes-list-type": "set"});
     assert_eq!(reordered(set, json!(1), json!(9)), "spec.l[1]: Invalid value: 1: failed rule: self > 4");
 }

@@ -2,14 +2,14 @@
 
 use serde_json::{Value, json};
 
-use super::{Written, context, create, stored};
-use crate::validation::with;
+use super::{WriteResult, context, create, stored};
+use crate::validation::merge_json;
 
 fn pod(change: Value) -> Value {
-    with(&json!({"spec": {"containers": [{"name": "c", "image": "i"}]}}), &change)
+    merge_json(&json!({"spec": {"containers": [{"name": "c", "image": "i"}]}}), &change)
 }
 
-fn warnings(written: &Written) -> String {
+fn warnings(written: &WriteResult) -> String {
     written.kind.warnings(&written.object, None, &context()).join("\n")
 }
 
@@ -17,18 +17,18 @@ fn warnings(written: &Written) -> String {
 fn ambiguous_addresses_may_be_kept_but_not_added() {
     let policy = |cidr| json!({"spec": {"ingress": [{"from": [{"ipBlock": {"cidr": cidr}}]}]}});
     let service = |ip| json!({"spec": {"ports": [{"port": 1}], "externalIPs": [ip]}});
-    for (kind, object, why, warning) in [
+    for (kind, object, expected, warning) in [
         ("NetworkPolicy", policy("10.0.0.1/8"), "bits set beyond the prefix", r#""10.0.0.0/8" or "10.0.0.1/32"?"#),
         ("NetworkPolicy", policy("10.0.0.0/08"), "leading 0s in IP or prefix length", r#"use "10.0.0.0/8""#),
         ("NetworkPolicy", policy("::ffff:10.0.0.0/104"), "IPv4-mapped", r#"use "10.0.0.0/8""#),
         ("Service", service("010.0.0.1"), "must not have leading 0s", r#"use "10.0.0.1""#),
         ("Service", service("::ffff:10.0.0.1"), "IPv4-mapped", r#"use "10.0.0.1""#),
     ] {
-        create(kind, object.clone()).refused(why);
-        stored(kind, json!({})).patch("", object.clone()).refused(why);
+        create(kind, object.clone()).rejected(expected);
+        stored(kind, json!({})).patch("", object.clone()).rejected(expected);
         assert!(warnings(&stored(kind, object).spec(json!({})).accepted()).contains(warning), "{warning}");
     }
-    create("Endpoints", json!({"subsets": [{"addresses": [{"ip": "::ffff:127.0.0.1"}]}]})).refused("loopback");
+    create("Endpoints", json!({"subsets": [{"addresses": [{"ip": "::ffff:127.0.0.1"}]}]})).rejected("loopback");
 }
 
 #[test]
@@ -38,7 +38,7 @@ fn an_invalid_spec_is_rejected() {
     let sysctls = json!({"sysctls": [{"name": "net/core/somaxconn"}]});
     let capacity = json!({"value": "9", "requestPolicy": {"default": "2", "validRange": {"min": "1", "step": "2"}}});
     let init = json!([{"resources": {"requests": {"cpu": "2"}}}]);
-    for (kind, spec, why) in [
+    for (kind, spec, expected) in [
         ("Pod", json!({"hostNetwork": true, "securityContext": sysctls}), "when 'hostNetwork' is true"),
         ("Pod", json!({"overhead": {"hugepages-2Mi": "3Mi"}}), "3Mi is not positive integer multiple of hugepages-2Mi"),
         ("Pod", json!({"resources": {"requests": {"cpu": "1"}}, "initContainers": init}), "container requests of 2"),
@@ -53,89 +53,89 @@ fn an_invalid_spec_is_rejected() {
         ("ResourceSlice", device(json!({"allowMultipleAllocations": true, "capacity": {"a": capacity}})), "step (2)"),
         ("VolumeAttachment", json!({"source": {"inlineVolumeSpec": {}}}), "csi: Required value"),
     ] {
-        create(kind, json!({"spec": spec})).refused(why);
+        create(kind, json!({"spec": spec})).rejected(expected);
     }
-    create("StatefulSet", json!({"metadata": {"name": "a.b"}})).refused("must not contain dots");
+    create("StatefulSet", json!({"metadata": {"name": "a.b"}})).rejected("must not contain dots");
 }
 
 #[test]
-fn annotations_name_the_profiles_that_fields_name() {
+fn validates_seccomp_and_apparmor_annotations() {
     let (seccomp, app_armor) =
         ("seccomp.security.alpha.kubernetes.io/pod", "container.apparmor.security.beta.kubernetes.io/c");
     let spec = json!({"securityContext": {"seccompProfile": {"type": "RuntimeDefault"}}});
     let annotated = |key: &str, profile: &str| pod(json!({"metadata": {"annotations": {key: profile}}, "spec": spec}));
-    create("Pod", annotated(seccomp, "unconfined")).refused("seccomp type in annotation and field must match");
-    create("Pod", annotated(seccomp, "localhost/../a")).refused("must not contain '..'");
-    create("Pod", annotated(app_armor, "a")).refused(r#"invalid AppArmor profile name: "a""#);
-    let sent = annotated(app_armor, "unconfined");
-    let kind = create("Pod", sent.clone()).accepted().kind;
-    assert!(kind.hooks.warnings_before_create(&sent)[0].contains("deprecated since v1.30"));
+    create("Pod", annotated(seccomp, "unconfined")).rejected("seccomp type in annotation and field must match");
+    create("Pod", annotated(seccomp, "localhost/../a")).rejected("must not contain '..'");
+    create("Pod", annotated(app_armor, "a")).rejected(r#"invalid AppArmor profile name: "a""#);
+    let submitted = annotated(app_armor, "unconfined");
+    let kind = create("Pod", submitted.clone()).accepted().kind;
+    assert!(kind.hooks.warnings_before_create(&submitted)[0].contains("deprecated since v1.30"));
 }
 
 #[test]
-fn the_status_of_a_pod_fits_its_spec() {
+fn pod_status_is_validated_against_the_spec() {
     let pod = create("Pod", pod(json!({}))).accepted();
     let container = |key: &str, value| json!({"containerStatuses": [{"name": "c", key: value}]});
-    for (status, why) in [
+    for (status, expected) in [
         (json!({"resourceClaimStatuses": [{"name": "a"}]}), "an entry in `spec.resourceClaims`"),
         (json!({"extendedResourceClaimStatus": {}}), "at least one request mapping is required"),
         (container("user", json!({"linux": {"uid": -1}})), "must be between 0 and 4294967295"),
         (container("allocatedResourcesStatus", json!([{"name": "a/b"}])), "the container's resource requests"),
     ] {
-        pod.status(status).refused(why);
+        pod.status(status).rejected(expected);
     }
     let written = pod.status(json!({"podIP": "2001:DB8::1"})).accepted();
     assert!(pod.kind.strategies["status"].warnings(&written.object)[0].contains("RFC 5952"));
 }
 
 #[test]
-fn a_key_that_is_not_the_certificates_is_warned_of() {
-    let [one, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap());
+fn warns_about_a_mismatched_tls_key() {
+    let [pair, other] = [(); 2].map(|()| rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap());
     for (key, warning) in [
-        (one.signing_key.serialize_pem(), ""),
+        (pair.signing_key.serialize_pem(), ""),
         (other.signing_key.serialize_pem(), "tls: private key does not match public key"),
-        (one.cert.pem(), "tls: found a certificate rather than a key in the PEM for the private key"),
+        (pair.cert.pem(), "tls: found a certificate rather than a key in the PEM for the private key"),
         ("a".to_owned(), "tls: failed to find any PEM data in key input"),
     ] {
-        let secret = json!({"type": "kubernetes.io/tls", "stringData": {"tls.crt": one.cert.pem(), "tls.key": key}});
+        let secret = json!({"type": "kubernetes.io/tls", "stringData": {"tls.crt": pair.cert.pem(), "tls.key": key}});
         assert_eq!(warnings(&create("Secret", secret).accepted()), warning);
     }
 }
 
 #[test]
-fn an_old_schedule_keeps_its_zone() {
+fn existing_schedule_may_keep_its_tz_prefix() {
     let template = pod(json!({"spec": {"restartPolicy": "Never"}}));
     let job = json!({"template": template, "completionMode": "Indexed", "completions": 100_001, "parallelism": 10_001});
     let object = json!({"spec": {"schedule": "TZ=UTC * * * * *", "jobTemplate": {"spec": job}}});
-    create("CronJob", object.clone()).refused("use timeZone field instead");
-    let kept = stored("CronJob", object).spec(json!({"suspend": true})).accepted();
-    kept.spec(json!({"timeZone": "UTC"})).refused("cannot use both");
-    let warnings = warnings(&kept);
+    create("CronJob", object.clone()).rejected("use timeZone field instead");
+    let updated = stored("CronJob", object).spec(json!({"suspend": true})).accepted();
+    updated.spec(json!({"timeZone": "UTC"})).rejected("cannot use both");
+    let warnings = warnings(&updated);
     assert!(warnings.contains("spec.jobTemplate.spec: In Indexed Jobs") && warnings.contains("cannot use TZ"));
 }
 
 #[test]
 fn an_update_is_validated_like_a_new_object() {
     let class = stored("RuntimeClass", json!({"handler": "a"}));
-    class.patch("", json!({"overhead": {"podFixed": {"pods": "1"}}})).refused("a standard resource for containers");
-    class.patch("", json!({"handler": "b"})).refused("handler: Invalid value: null: field is immutable");
-    stored("CSIStorageCapacity", json!({})).patch("", json!({"capacity": "-1"})).refused("greater than or equal to 0");
+    class.patch("", json!({"overhead": {"podFixed": {"pods": "1"}}})).rejected("a standard resource for containers");
+    class.patch("", json!({"handler": "b"})).rejected("handler: Invalid value: null: field is immutable");
+    stored("CSIStorageCapacity", json!({})).patch("", json!({"capacity": "-1"})).rejected("greater than or equal to 0");
 }
 
 #[test]
-fn a_volume_keeps_its_source_and_its_nodes() {
+fn volume_source_and_node_affinity_are_immutable() {
     let affinity =
         |key| json!({"required": {"nodeSelectorTerms": [{"matchExpressions": [{"key": key, "operator": "Exists"}]}]}});
     let spec = json!({"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1"}, "local": {"path": "/a"}});
     let volume = stored("PersistentVolume", json!({"spec": spec}))
         .spec(json!({"nodeAffinity": affinity("beta.kubernetes.io/os")}));
     volume.spec(json!({"nodeAffinity": affinity("kubernetes.io/os")})).accepted();
-    volume.spec(json!({"nodeAffinity": affinity("a")})).refused("except for updating from beta label to GA");
-    volume.spec(json!({"rbd": {"image": "a"}})).refused("+  \"RBDImage\": \"a\",\n");
+    volume.spec(json!({"nodeAffinity": affinity("a")})).rejected("except for updating from beta label to GA");
+    volume.spec(json!({"rbd": {"image": "a"}})).rejected("+  \"RBDImage\": \"a\",\n");
 }
 
 #[test]
-fn a_balancer_that_stops_allocating_keeps_its_node_ports() {
+fn disabling_node_port_allocation_keeps_existing_ports() {
     let service =
         stored("Service", json!({"spec": {"type": "LoadBalancer", "ports": [{"port": 1, "nodePort": 30_001}]}}));
     let changed = service.spec(json!({"allocateLoadBalancerNodePorts": false})).accepted();
@@ -143,7 +143,7 @@ fn a_balancer_that_stops_allocating_keeps_its_node_ports() {
 }
 
 #[test]
-fn a_template_of_claims_is_the_same_with_or_without_its_kind() {
+fn claim_template_type_meta_is_normalized() {
     let set = |claim| stored("StatefulSet", json!({"spec": {"volumeClaimTemplates": [claim]}})).object;
     assert_eq!(set(json!({})), set(json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim"})));
 }

@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use trireme_kinds::{Context, Kind, Registry};
 use trireme_machinery::schema::decode::Strictness;
 
-use crate::validation::with;
+use crate::validation::merge_json;
 
 const NOW: &str = "2026-01-02T00:00:00Z";
 const EARLIER: &str = "2026-01-01T00:00:00Z";
 
 /// An object after a write, and the write's result.
-struct Written {
+struct WriteResult {
     kind: &'static Kind,
     object: Value,
     errors: Vec<String>,
@@ -28,25 +28,25 @@ fn context() -> Context<'static> {
 }
 
 /// An object as if it were read from the store.
-fn stored(kind: &str, object: Value) -> Written {
-    let kind = Registry::builtin().iter().find(|known| known.kind == kind).unwrap();
+fn stored(kind: &str, object: Value) -> WriteResult {
+    let kind = Registry::builtin().iter().find(|candidate| candidate.kind == kind).unwrap();
     let metadata =
         json!({"name": "a", "namespace": kind.namespaced.then_some("n"), "uid": "u", "resourceVersion": "1"});
-    let (mut object, _) = kind.decode(with(&json!({"metadata": metadata}), &object), Strictness::Ignore).unwrap();
+    let (mut object, _) = kind.decode(merge_json(&json!({"metadata": metadata}), &object), Strictness::Ignore).unwrap();
     kind.default(&mut object);
-    Written { kind, object, errors: Vec::new() }
+    WriteResult { kind, object, errors: Vec::new() }
 }
 
-fn create(kind: &str, object: Value) -> Written {
-    let Written { kind, mut object, .. } = stored(kind, object);
+fn create(kind: &str, object: Value) -> WriteResult {
+    let WriteResult { kind, mut object, .. } = stored(kind, object);
     kind.prepare_create(&mut object, &context());
     let errors = kind.validate_create(&object, &context()).iter().map(ToString::to_string).collect();
-    Written { kind, object, errors }
+    WriteResult { kind, object, errors }
 }
 
-impl Written {
+impl WriteResult {
     fn patch(&self, subresource: &str, change: Value) -> Self {
-        let Self { kind, mut object, .. } = stored(&self.kind.kind, with(&self.object, &change));
+        let Self { kind, mut object, .. } = stored(&self.kind.kind, merge_json(&self.object, &change));
         kind.prepare_subresource(subresource, &mut object, &self.object, &context());
         let errors = kind.validate_subresource(subresource, &object, &self.object, &context());
         Self { kind, object, errors: errors.iter().map(ToString::to_string).collect() }
@@ -67,8 +67,8 @@ impl Written {
     }
 
     #[track_caller]
-    fn refused(&self, why: &str) {
-        assert!(self.errors.iter().any(|error| error.contains(why)), "no {why:?} in {:?}", self.errors);
+    fn rejected(&self, expected: &str) {
+        assert!(self.errors.iter().any(|error| error.contains(expected)), "no {expected:?} in {:?}", self.errors);
     }
 }
 

@@ -17,14 +17,14 @@ fn a_pods_subresources_change_no_metadata() {
     });
     let mut metadata = pod.object["metadata"].clone();
     metadata["generation"] = json!(2);
-    for (subresource, kept) in [("resize", "ephemeralContainers"), ("ephemeralcontainers", "containers")] {
+    for (subresource, unchanged) in [("resize", "ephemeralContainers"), ("ephemeralcontainers", "containers")] {
         let changed = pod.patch(subresource, change.clone()).accepted().object;
-        assert_eq!((&changed["metadata"], &changed["spec"][kept]), (&metadata, &pod.object["spec"][kept]));
+        assert_eq!((&changed["metadata"], &changed["spec"][unchanged]), (&metadata, &pod.object["spec"][unchanged]));
     }
 }
 
 #[test]
-fn a_new_pod_is_completed() {
+fn create_fills_in_derived_pod_fields() {
     let required = "requiredDuringSchedulingIgnoredDuringExecution";
     let term =
         json!({"topologyKey": "t", "labelSelector": {}, "matchLabelKeys": ["a", "z"], "mismatchLabelKeys": ["b"]});
@@ -42,8 +42,8 @@ fn a_new_pod_is_completed() {
         json!([{"key": "a", "operator": "In", "values": ["1"]}, {"key": "b", "operator": "NotIn", "values": ["2"]}]);
     assert_eq!(spec["affinity"]["podAffinity"][required][0]["labelSelector"]["matchExpressions"], merged);
     assert_eq!(spec["containers"][0]["securityContext"]["appArmorProfile"], json!({"type": "RuntimeDefault"}));
-    let both = json!({"cpu": "1", "memory": "1Gi"});
-    assert_eq!(spec["resources"], json!({"requests": both, "limits": both}));
+    let resources = json!({"cpu": "1", "memory": "1Gi"});
+    assert_eq!(spec["resources"], json!({"requests": resources, "limits": resources}));
     assert_eq!(pod["status"]["qosClass"], "Guaranteed");
 }
 
@@ -53,8 +53,8 @@ fn a_job_template_changes_only_while_suspended() {
     let job = create("Job", json!({"spec": {"suspend": true, "template": template}})).accepted();
     let queued = json!({"template": {"spec": {"containers": containers("2"), "affinity": {"nodeAffinity": {}}}}});
     job.spec(queued.clone()).accepted();
-    job.status(json!({"active": 1})).spec(queued).refused("spec.template: Invalid value");
-    job.spec(json!({"template": {"spec": {"hostname": "h"}}})).refused("spec.template.spec: Invalid value");
+    job.status(json!({"active": 1})).spec(queued).rejected("spec.template: Invalid value");
+    job.spec(json!({"template": {"spec": {"hostname": "h"}}})).rejected("spec.template.spec: Invalid value");
 }
 
 #[test]
@@ -62,32 +62,32 @@ fn a_claim_gets_its_class_once_and_recovers_from_a_failed_expansion() {
     let size = |size| json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}});
     let claim =
         create("PersistentVolumeClaim", json!({"spec": size("9Gi")})).spec(json!({"storageClassName": "a"})).accepted();
-    claim.spec(json!({"storageClassName": "b"})).refused("spec is immutable after creation");
-    claim.spec(json!({"volumeAttributesClassName": "b"})).refused("spec is immutable after creation");
+    claim.spec(json!({"storageClassName": "b"})).rejected("spec is immutable after creation");
+    claim.spec(json!({"volumeAttributesClassName": "b"})).rejected("spec is immutable after creation");
     let bound = claim.status(json!({"phase": "Bound", "capacity": {"storage": "1Gi"}}));
-    bound.spec(size("2Gi")).accepted().spec(size("1Gi")).refused("field can not be less than status.capacity");
+    bound.spec(size("2Gi")).accepted().spec(size("1Gi")).rejected("field can not be less than status.capacity");
 }
 
 #[test]
 fn set_once_fields_are_immutable() {
     let node = stored("Node", json!({"spec": {"providerID": "a"}}));
     node.spec(json!({"providerID": ""}))
-        .refused("spec.providerID: Invalid value: null: field cannot be cleared once set");
-    node.spec(json!({"externalID": "a"})).refused("spec.externalID: Forbidden: may not be updated");
+        .rejected("spec.providerID: Invalid value: null: field cannot be cleared once set");
+    node.spec(json!({"externalID": "a"})).rejected("spec.externalID: Forbidden: may not be updated");
     let volume = stored("PersistentVolume", json!({"spec": {"volumeAttributesClassName": "a"}}));
-    volume.spec(json!({"volumeAttributesClassName": null})).refused("update from non-nil value to nil is forbidden");
+    volume.spec(json!({"volumeAttributesClassName": null})).rejected("update from non-nil value to nil is forbidden");
 }
 
 #[test]
-fn a_migration_is_of_one_resource() {
-    create("StorageVersionMigration", json!({})).refused("Required value: resource is required to be set");
+fn migration_resource_is_required_and_immutable() {
+    create("StorageVersionMigration", json!({})).rejected("Required value: resource is required to be set");
     let migration = create("StorageVersionMigration", json!({"spec": {"resource": {"resource": "pods"}}})).accepted();
-    migration.spec(json!({"resource": {"resource": "nodes"}})).refused("field is immutable");
+    migration.spec(json!({"resource": {"resource": "nodes"}})).rejected("field is immutable");
 }
 
 #[test]
-fn a_device_taint_is_timed_from_its_effect() {
-    create("DeviceTaintRule", json!({})).refused("spec.taint.effect: Required value");
+fn changing_a_taint_effect_resets_time_added() {
+    create("DeviceTaintRule", json!({})).rejected("spec.taint.effect: Required value");
     let rule =
         create("DeviceTaintRule", json!({"spec": {"taint": {"key": "k", "effect": "None", "timeAdded": EARLIER}}}));
     let evicting = rule.accepted().spec(json!({"taint": {"effect": "NoExecute"}})).accepted();
@@ -101,11 +101,11 @@ fn a_driver_generation_starts_at_zero() {
 }
 
 #[test]
-fn clients_are_warned() {
+fn create_returns_warnings() {
     let annotated = |key: &str| json!({"metadata": {"annotations": {key: "a"}}});
     let labels = json!({"beta.kubernetes.io/os": "linux"});
     let fraction = json!({"spec": {"resources": {"requests": {"storage": "200m"}}}});
-    for (kind, object, begin) in [
+    for (kind, object, prefix) in [
         (
             "Ingress",
             annotated("kubernetes.io/ingress.class"),
@@ -135,7 +135,7 @@ fn clients_are_warned() {
     ] {
         let new = stored(kind, object);
         let warnings = new.kind.warnings(&new.object, None, &context());
-        assert!(matches!(&warnings[..], [only] if only.starts_with(begin)), "{kind}: {warnings:?}");
+        assert!(matches!(&warnings[..], [only] if only.starts_with(prefix)), "{kind}: {warnings:?}");
     }
 }
 
@@ -143,5 +143,5 @@ fn clients_are_warned() {
 fn message_expressions_cannot_use_the_authorizer() {
     let validation = json!({"expression": "false", "messageExpression": "authorizer.path('/a').check('get').reason()"});
     create("ValidatingAdmissionPolicy", json!({"spec": {"validations": [validation]}}))
-        .refused("undeclared reference to 'authorizer'");
+        .rejected("undeclared reference to 'authorizer'");
 }

@@ -8,8 +8,8 @@ use super::{EARLIER, NOW, stored, true_conditions};
 #[test]
 fn an_invalid_status_is_rejected() {
     let address = json!({"type": "Hostname", "address": "a"});
-    let twice = || json!({"conditions": true_conditions(&["A", "A"])});
-    for (kind, status, why) in [
+    let duplicates = || json!({"conditions": true_conditions(&["A", "A"])});
+    for (kind, status, expected) in [
         ("Node", json!({"addresses": [address, address]}), r#"Duplicate value: {"Type":"Hostname","Address":"a"}"#),
         ("Node", json!({"capacity": {"cpu": "-1"}}), "status.capacity.cpu: Invalid value"),
         ("Node", json!({"declaredFeatures": ["B", "A"]}), "list must be sorted alphabetically"),
@@ -20,23 +20,23 @@ fn an_invalid_status_is_rejected() {
         ("PersistentVolumeClaim", json!({"allocatedResources": {"cpu": "1"}}), r#"Unsupported value: "cpu""#),
         ("ResourceQuota", json!({"used": {"pods": "-1"}}), "status.used[pods]: Invalid value"),
         ("APIService", json!({"conditions": [{"type": "A"}]}), "status.conditions[0].status: Unsupported value"),
-        ("FlowSchema", twice(), "status.conditions[1].type: Duplicate value"),
-        ("PriorityLevelConfiguration", twice(), "status.conditions[1].type: Duplicate value"),
-        ("ValidatingAdmissionPolicy", twice(), "status.conditions[1]: Duplicate value"),
-        ("PodDisruptionBudget", twice(), "status.conditions[0].reason: Required value"),
-        ("DeviceTaintRule", twice(), "status.conditions[0].lastTransitionTime: Required value"),
+        ("FlowSchema", duplicates(), "status.conditions[1].type: Duplicate value"),
+        ("PriorityLevelConfiguration", duplicates(), "status.conditions[1].type: Duplicate value"),
+        ("ValidatingAdmissionPolicy", duplicates(), "status.conditions[1]: Duplicate value"),
+        ("PodDisruptionBudget", duplicates(), "status.conditions[0].reason: Required value"),
+        ("DeviceTaintRule", duplicates(), "status.conditions[0].lastTransitionTime: Required value"),
         ("VolumeAttachment", json!({"attachError": {"errorCode": -1}}), "must be between 0 and 2147483647"),
         ("StorageVersionMigration", json!({"resourceVersion": "01"}), "resource version is not well formed: 01"),
         ("ResourceClaim", json!({"reservedFor": [{}]}), "may not be specified when `allocated` is not set"),
     ] {
-        stored(kind, json!({})).status(json!({})).accepted().status(status).refused(why);
+        stored(kind, json!({})).status(json!({})).accepted().status(status).rejected(expected);
     }
     stored("Node", json!({})).status(json!({"capacity": {"attachable-volumes-aws-ebs": "25"}})).accepted();
 }
 
 #[test]
-fn the_status_of_some_kinds_leaves_their_metadata_alone() {
-    let resetting = [
+fn status_updates_reset_metadata_for_some_kinds() {
+    let resetting_kinds = [
         "APIService",
         "CSINode",
         "DeviceTaintRule",
@@ -52,19 +52,19 @@ fn the_status_of_some_kinds_leaves_their_metadata_alone() {
     for kind in Registry::builtin().iter().filter(|kind| kind.subresource("status").is_some()) {
         let (name, change) = (kind.kind.as_str(), json!({"metadata": {"labels": {"a": "b"}, "finalizers": ["a/b"]}}));
         let metadata = &stored(name, json!({})).patch("status", change).object["metadata"];
-        let resets = resetting.contains(&name);
+        let resets = resetting_kinds.contains(&name);
         assert_eq!(metadata["finalizers"].is_null(), resets, "{name}");
         assert_eq!(metadata["labels"]["a"].is_null(), resets || name == "Deployment", "{name}");
         let mut fields: Vec<String> = kind.reset_fields("status").iter().map(|path| path.join(".")).collect();
         fields.sort();
-        let wanted = match name {
+        let expected = match name {
             "CertificateSigningRequest" => "spec status.conditions",
             "Deployment" => "metadata.labels spec",
             "Pod" => "metadata.deletionTimestamp metadata.ownerReferences spec",
             _ if resets => "metadata spec",
             _ => "spec",
         };
-        assert_eq!(fields.join(" "), wanted, "{name}");
+        assert_eq!(fields.join(" "), expected, "{name}");
     }
 }
 
@@ -75,7 +75,7 @@ fn job_completion_is_ordered_and_final() {
     let running =
         job.status(json!({"startTime": EARLIER, "active": 1, "failed": 1, "completedIndexes": "0,3-5"})).accepted();
     let complete = true_conditions(&["SuccessCriteriaMet", "Complete"]);
-    for (status, why) in [
+    for (status, expected) in [
         (json!({"ready": 2}), "cannot set more ready pods than active"),
         (json!({"failed": 0}), "status.failed: Invalid value: 0: cannot decrease the failed counter"),
         (json!({"startTime": NOW}), "field is immutable for unsuspended job once set"),
@@ -85,10 +85,10 @@ fn job_completion_is_ordered_and_final() {
         (json!({"conditions": complete}), "completionTime is required for Complete jobs"),
         (json!({"conditions": complete}), "active>0 is invalid for finished job"),
     ] {
-        running.status(status).refused(why);
+        running.status(status).rejected(expected);
     }
     let done = running.status(json!({"conditions": complete, "active": 0, "completionTime": NOW})).accepted();
-    done.status(json!({"conditions": []})).refused("cannot disable the terminal Complete=True condition");
+    done.status(json!({"conditions": []})).rejected("cannot disable the terminal Complete=True condition");
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn an_allocation_is_immutable_and_drops_its_device_statuses() {
     let device = |name| json!([{"request": "r", "driver": "d", "pool": "p", "device": name}]);
     let allocation = |name| json!({"allocation": {"devices": {"results": device(name)}}});
     let allocated = claim.status(allocation("a")).accepted().status(json!({"devices": device("a")})).accepted();
-    allocated.status(allocation("b")).refused("field cannot be modified once set");
-    allocated.status(json!({"devices": device("b")})).refused("must be an allocated device in the claim");
+    allocated.status(allocation("b")).rejected("field cannot be modified once set");
+    allocated.status(json!({"devices": device("b")})).rejected("must be an allocated device in the claim");
     assert_eq!(allocated.status(json!({"allocation": null})).accepted().object["status"], json!({}));
 }

@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Number, Value};
 
-use super::{KEPT_DEPTH, MAX_DEPTH, Parsed};
+use super::{MAX_DEPTH, MAX_RETAINED_DEPTH, Parsed};
 use crate::Error;
 use crate::go::quote_byte;
 
@@ -31,7 +31,7 @@ pub fn kind_of(value: &Value) -> &'static str {
 }
 
 /// An unclosed list or map.
-enum Open {
+enum Frame {
     List(Vec<Value>),
     Map { map: Map<String, Value>, key: String },
 }
@@ -39,7 +39,7 @@ enum Open {
 struct Parser<'a> {
     body: &'a [u8],
     at: usize,
-    stack: Vec<Open>,
+    stack: Vec<Frame>,
     duplicates: Vec<String>,
     /// The work spent so far on the paths of duplicates, in steps and bytes.
     path_work: usize,
@@ -58,31 +58,31 @@ impl Parser<'_> {
             loop {
                 self.skip_space();
                 let next = match self.stack.pop() {
-                    None => return self.end(value),
-                    Some(Open::List(mut list)) => {
+                    None => return self.finish(value),
+                    Some(Frame::List(mut list)) => {
                         list.push(value);
-                        match self.byte() {
-                            Some(b']') => self.kept(Value::Array(list)),
+                        match self.peek() {
+                            Some(b']') => self.limit_depth(Value::Array(list)),
                             Some(b',') => {
-                                self.stack.push(Open::List(list));
+                                self.stack.push(Frame::List(list));
                                 self.at += 1;
                                 break;
                             }
                             _ => return Err(self.unexpected("after array element")),
                         }
                     }
-                    Some(Open::Map { mut map, key }) => {
+                    Some(Frame::Map { mut map, key }) => {
                         if map.contains_key(&key) {
-                            self.duplicate(&key);
+                            self.record_duplicate(&key);
                         }
                         map.insert(key, value);
-                        match self.byte() {
-                            Some(b'}') => self.kept(Value::Object(map)),
+                        match self.peek() {
+                            Some(b'}') => self.limit_depth(Value::Object(map)),
                             Some(b',') => {
                                 self.at += 1;
                                 self.skip_space();
                                 let key = self.key()?;
-                                self.stack.push(Open::Map { map, key });
+                                self.stack.push(Frame::Map { map, key });
                                 break;
                             }
                             _ => return Err(self.unexpected("after object key:value pair")),
@@ -95,7 +95,7 @@ impl Parser<'_> {
         }
     }
 
-    fn end(self, value: Value) -> Result<Parsed, Error> {
+    fn finish(self, value: Value) -> Result<Parsed, Error> {
         if self.at < self.body.len() {
             return Err(self.unexpected("after top-level value"));
         }
@@ -103,8 +103,8 @@ impl Parser<'_> {
     }
 
     /// Returns a closed list or map, unless it is nested too deeply.
-    fn kept(&mut self, value: Value) -> Value {
-        if self.stack.len() < KEPT_DEPTH {
+    fn limit_depth(&mut self, value: Value) -> Value {
+        if self.stack.len() < MAX_RETAINED_DEPTH {
             return value;
         }
         self.too_deep = true;
@@ -114,7 +114,7 @@ impl Parser<'_> {
     /// Parses a value that needs no stack, or opens a container and returns `None`.
     fn value(&mut self) -> Result<Option<Value>, Error> {
         self.skip_space();
-        let value = match self.byte() {
+        let value = match self.peek() {
             Some(b'"') => Value::String(self.string()?),
             Some(b't') => self.literal("true", Value::Bool(true))?,
             Some(b'f') => self.literal("false", Value::Bool(false))?,
@@ -124,23 +124,23 @@ impl Parser<'_> {
                 self.check_depth()?;
                 self.at += 1;
                 self.skip_space();
-                if self.byte() == Some(b']') {
+                if self.peek() == Some(b']') {
                     self.at += 1;
                     return Ok(Some(Value::Array(Vec::new())));
                 }
-                self.stack.push(Open::List(Vec::new()));
+                self.stack.push(Frame::List(Vec::new()));
                 return Ok(None);
             }
             Some(b'{') => {
                 self.check_depth()?;
                 self.at += 1;
                 self.skip_space();
-                if self.byte() == Some(b'}') {
+                if self.peek() == Some(b'}') {
                     self.at += 1;
                     return Ok(Some(Value::Object(Map::new())));
                 }
                 let key = self.key()?;
-                self.stack.push(Open::Map { map: Map::new(), key });
+                self.stack.push(Frame::Map { map: Map::new(), key });
                 return Ok(None);
             }
             _ => return Err(self.unexpected("looking for beginning of value")),
@@ -153,12 +153,12 @@ impl Parser<'_> {
     }
 
     fn key(&mut self) -> Result<String, Error> {
-        if self.byte() != Some(b'"') {
+        if self.peek() != Some(b'"') {
             return Err(self.unexpected("looking for beginning of object key string"));
         }
         let key = self.string()?;
         self.skip_space();
-        if self.byte() != Some(b':') {
+        if self.peek() != Some(b':') {
             return Err(self.unexpected("after object key"));
         }
         self.at += 1;
@@ -167,10 +167,10 @@ impl Parser<'_> {
 
     fn literal(&mut self, word: &str, value: Value) -> Result<Value, Error> {
         for (i, expected) in word.bytes().enumerate() {
-            if self.byte() != Some(expected) {
-                debug_assert!(i > 0, "the first letter chose the word");
+            if self.peek() != Some(expected) {
+                debug_assert!(i > 0, "the caller matched the first byte");
                 let context = format!("in literal {word} (expecting '{}')", char::from(expected));
-                return Err(self.unexpected_inside(&context));
+                return Err(self.unexpected_in_literal(&context));
             }
             self.at += 1;
         }
@@ -179,30 +179,30 @@ impl Parser<'_> {
 
     fn number(&mut self) -> Result<Value, Error> {
         let start = self.at;
-        if self.byte() == Some(b'-') {
+        if self.peek() == Some(b'-') {
             self.at += 1;
         }
-        match self.byte() {
+        match self.peek() {
             Some(b'0') => self.at += 1,
-            Some(b'1'..=b'9') => self.digits(),
-            _ => return Err(self.unexpected_inside("in numeric literal")),
+            Some(b'1'..=b'9') => self.skip_digits(),
+            _ => return Err(self.unexpected_in_literal("in numeric literal")),
         }
-        let mut whole = true;
-        if self.byte() == Some(b'.') {
-            whole = false;
+        let mut is_integer = true;
+        if self.peek() == Some(b'.') {
+            is_integer = false;
             self.at += 1;
-            self.some_digits("after decimal point in numeric literal")?;
+            self.expect_digits("after decimal point in numeric literal")?;
         }
-        if matches!(self.byte(), Some(b'e' | b'E')) {
-            whole = false;
+        if matches!(self.peek(), Some(b'e' | b'E')) {
+            is_integer = false;
             self.at += 1;
-            if matches!(self.byte(), Some(b'+' | b'-')) {
+            if matches!(self.peek(), Some(b'+' | b'-')) {
                 self.at += 1;
             }
-            self.some_digits("in exponent of numeric literal")?;
+            self.expect_digits("in exponent of numeric literal")?;
         }
         let text = String::from_utf8_lossy(&self.body[start..self.at]);
-        if whole {
+        if is_integer {
             if let Ok(number) = text.parse::<i64>() {
                 return Ok(number.into());
             }
@@ -217,16 +217,16 @@ impl Parser<'_> {
             .ok_or_else(|| Error::Json(format!("json: cannot unmarshal number {text} into Go value of type float64")))
     }
 
-    fn some_digits(&mut self, context: &str) -> Result<(), Error> {
-        if !self.byte().is_some_and(|b| b.is_ascii_digit()) {
-            return Err(self.unexpected_inside(context));
+    fn expect_digits(&mut self, context: &str) -> Result<(), Error> {
+        if !self.peek().is_some_and(|b| b.is_ascii_digit()) {
+            return Err(self.unexpected_in_literal(context));
         }
-        self.digits();
+        self.skip_digits();
         Ok(())
     }
 
-    fn digits(&mut self) {
-        while self.byte().is_some_and(|b| b.is_ascii_digit()) {
+    fn skip_digits(&mut self) {
+        while self.peek().is_some_and(|b| b.is_ascii_digit()) {
             self.at += 1;
         }
     }
@@ -236,11 +236,11 @@ impl Parser<'_> {
         let mut text = String::new();
         loop {
             let start = self.at;
-            while self.byte().is_some_and(|b| b >= 0x20 && b != b'"' && b != b'\\') {
+            while self.peek().is_some_and(|b| b >= 0x20 && b != b'"' && b != b'\\') {
                 self.at += 1;
             }
             text.push_str(&String::from_utf8_lossy(&self.body[start..self.at]));
-            match self.byte() {
+            match self.peek() {
                 Some(b'"') => {
                     self.at += 1;
                     return Ok(text);
@@ -256,7 +256,7 @@ impl Parser<'_> {
     }
 
     fn escape(&mut self) -> Result<char, Error> {
-        let c = match self.byte() {
+        let c = match self.peek() {
             Some(b'b') => '\u{8}',
             Some(b'f') => '\u{c}',
             Some(b'n') => '\n',
@@ -267,7 +267,7 @@ impl Parser<'_> {
                 self.at += 1;
                 return self.unicode();
             }
-            _ => return Err(self.unexpected_inside("in string escape code")),
+            _ => return Err(self.unexpected_in_literal("in string escape code")),
         };
         self.at += 1;
         Ok(c)
@@ -275,26 +275,26 @@ impl Parser<'_> {
 
     /// A lone surrogate decodes to the replacement character.
     fn unicode(&mut self) -> Result<char, Error> {
-        let high = self.four_hex()?;
+        let high = self.hex4()?;
         if (0xd800..0xdc00).contains(&high) && self.body[self.at..].starts_with(b"\\u") {
-            let before = self.at;
+            let checkpoint = self.at;
             self.at += 2;
-            let low = self.four_hex()?;
+            let low = self.hex4()?;
             if (0xdc00..0xe000).contains(&low) {
                 let code = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
                 return Ok(char::from_u32(code).unwrap_or(char::REPLACEMENT_CHARACTER));
             }
-            self.at = before;
+            self.at = checkpoint;
         }
         Ok(char::from_u32(high).unwrap_or(char::REPLACEMENT_CHARACTER))
     }
 
-    fn four_hex(&mut self) -> Result<u32, Error> {
+    fn hex4(&mut self) -> Result<u32, Error> {
         let mut code = 0;
         for _ in 0..4 {
-            let digit = self.byte().and_then(|b| char::from(b).to_digit(16));
+            let digit = self.peek().and_then(|b| char::from(b).to_digit(16));
             let Some(digit) = digit else {
-                return Err(self.unexpected_inside("in \\u hexadecimal character escape"));
+                return Err(self.unexpected_in_literal("in \\u hexadecimal character escape"));
             };
             code = code * 16 + digit;
             self.at += 1;
@@ -302,38 +302,38 @@ impl Parser<'_> {
         Ok(code)
     }
 
-    fn byte(&self) -> Option<u8> {
+    fn peek(&self) -> Option<u8> {
         self.body.get(self.at).copied()
     }
 
     fn skip_space(&mut self) {
-        while matches!(self.byte(), Some(b' ' | b'\t' | b'\r' | b'\n')) {
+        while matches!(self.peek(), Some(b' ' | b'\t' | b'\r' | b'\n')) {
             self.at += 1;
         }
     }
 
     /// The error for an unexpected character or end of input.
     fn unexpected(&self, context: &str) -> Error {
-        match self.byte() {
+        match self.peek() {
             Some(byte) => Error::Json(format!("invalid character {} {context}", quote_byte(byte))),
             None => Error::Json("unexpected end of JSON input".to_owned()),
         }
     }
 
-    /// The same inside a literal, where Go reports the end of input as a space.
-    fn unexpected_inside(&self, context: &str) -> Error {
-        Error::Json(format!("invalid character {} {context}", quote_byte(self.byte().unwrap_or(b' '))))
+    /// Like `unexpected`, but inside a literal, where Go reports the end of input as a space.
+    fn unexpected_in_literal(&self, context: &str) -> Error {
+        Error::Json(format!("invalid character {} {context}", quote_byte(self.peek().unwrap_or(b' '))))
     }
 
-    fn duplicate(&mut self, key: &str) {
+    fn record_duplicate(&mut self, key: &str) {
         if self.duplicates.len() >= MAX_DUPLICATES || self.path_work > MAX_PATH_WORK {
             return;
         }
         let mut path = String::new();
-        for open in &self.stack {
-            match open {
-                Open::List(list) => path.push_str(&format!("[{}]", list.len())),
-                Open::Map { key, .. } => push_key(&mut path, key),
+        for frame in &self.stack {
+            match frame {
+                Frame::List(list) => path.push_str(&format!("[{}]", list.len())),
+                Frame::Map { key, .. } => push_key(&mut path, key),
             }
         }
         push_key(&mut path, key);
@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_those_of_go() {
+    fn errors_match_go() {
         for (body, message) in [
             (&b""[..], "unexpected end of JSON input"),
             (b"{nope", "invalid character 'n' looking for beginning of object key string"),
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_and_numbers_are_read() {
+    fn parses_strings_and_numbers() {
         let parsed =
             parse(br#" {"a":"\ud83d\ude00\ud800x\u00e9\n\/","b":[1,-2,18446744073709551615,1.5,1e3,null,true]} "#)
                 .unwrap();
@@ -418,10 +418,13 @@ mod tests {
         assert_eq!(error(nested(MAX_DEPTH + 1).as_bytes()), "invalid character '[' exceeded max depth");
         let deepest = parse(nested(MAX_DEPTH).as_bytes()).unwrap();
         assert!(deepest.too_deep);
-        assert_eq!(deepest.value.to_string(), format!("{}null{}", "[".repeat(KEPT_DEPTH), "]".repeat(KEPT_DEPTH)));
-        let kept = parse(nested(KEPT_DEPTH).as_bytes()).unwrap();
-        assert!(!kept.too_deep);
-        assert_eq!(kept.value.clone().to_string(), nested(KEPT_DEPTH));
+        assert_eq!(
+            deepest.value.to_string(),
+            format!("{}null{}", "[".repeat(MAX_RETAINED_DEPTH), "]".repeat(MAX_RETAINED_DEPTH))
+        );
+        let at_limit = parse(nested(MAX_RETAINED_DEPTH).as_bytes()).unwrap();
+        assert!(!at_limit.too_deep);
+        assert_eq!(at_limit.value.clone().to_string(), nested(MAX_RETAINED_DEPTH));
     }
 
     proptest! {
@@ -436,12 +439,12 @@ mod tests {
             let accepted = parse(&body).is_ok();
             let lossy = String::from_utf8_lossy(&body).into_owned();
             // serde_json rejects lone surrogates and out-of-range numbers, which are not syntax errors.
-            if let Err(theirs) = serde_json::from_str::<Value>(&lossy) {
-                let form = !theirs.to_string().contains("surrogate") && !theirs.to_string().contains("out of range")
-                    && !theirs.to_string().contains("hex escape");
-                prop_assert!(!accepted || !form, "{} is taken, serde says {}", lossy, theirs);
+            if let Err(serde_error) = serde_json::from_str::<Value>(&lossy) {
+                let is_syntax_error = !serde_error.to_string().contains("surrogate") && !serde_error.to_string().contains("out of range")
+                    && !serde_error.to_string().contains("hex escape");
+                prop_assert!(!accepted || !is_syntax_error, "accepted {}, but serde_json fails with: {}", lossy, serde_error);
             } else {
-                prop_assert!(accepted, "{} is refused", lossy);
+                prop_assert!(accepted, "rejected valid JSON: {}", lossy);
             }
         }
     }

@@ -28,11 +28,11 @@ pub(super) fn plain(text: &str) -> Scalar {
 }
 
 fn number(text: &str) -> Option<Scalar> {
-    let plain = text.replace('_', "");
-    if let Some(whole) = integer(&plain) {
-        return Some(Scalar::Value(whole));
+    let digits = text.replace('_', "");
+    if let Some(value) = integer(&digits) {
+        return Some(Scalar::Value(value));
     }
-    float(&plain)
+    float(&digits)
 }
 
 /// Go's integers with base prefixes: `0x`, `0b`, `0o`, and `0` alone for octal.
@@ -70,7 +70,7 @@ fn float(text: &str) -> Option<Scalar> {
     if value.is_infinite() {
         return Some(Scalar::Value(text.into()));
     }
-    // Go's encoder writes a float without a fraction as a whole number.
+    // Go's encoder writes a float without a fraction as an integer.
     if value.fract() == 0.0 && value.abs() < 1e18 {
         return Some(Scalar::Value((value as i64).into()));
     }

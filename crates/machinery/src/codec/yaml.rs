@@ -1,4 +1,5 @@
-//! Parses YAML as Kubernetes does: YAML 1.1 scalars (`yes`, `017`), anchors and merge keys, and only the first document.
+//! Parses YAML as Kubernetes does: YAML 1.1 scalars (`yes`, `017`), anchors and merge keys, and only the first
+//! document.
 
 use std::collections::HashMap;
 
@@ -6,14 +7,14 @@ use granit_parser::{ErrorKind, Event, Options, Parser, ScalarStyle, ScanError, T
 use serde_json::{Map, Value};
 
 use super::resolve::{self, Scalar};
-use super::{KEPT_DEPTH, MAX_DEPTH, Parsed, json};
+use super::{MAX_DEPTH, MAX_RETAINED_DEPTH, Parsed, json};
 use crate::Error;
 use crate::go::{json as go_json, quote};
 
 pub use super::yaml_writer::write;
 
 /// The total size in bytes of the copies for anchors and aliases, so that a small body cannot expand without bound.
-const MAX_COPIED: usize = 32 << 20;
+const MAX_COPIED_BYTES: usize = 32 << 20;
 /// A value's approximate overhead, excluding its text.
 const VALUE_BYTES: usize = 64;
 
@@ -31,9 +32,9 @@ pub fn parse(body: &[u8]) -> Result<Parsed, Error> {
 }
 
 /// An unclosed list or map.
-struct Open {
+struct Frame {
     anchor: usize,
-    at: Container,
+    container: Container,
     line: usize,
 }
 
@@ -50,10 +51,10 @@ enum Key {
 
 #[derive(Default)]
 struct Composer {
-    stack: Vec<Open>,
+    stack: Vec<Frame>,
     anchors: HashMap<usize, (Value, Extent)>,
-    /// In bytes.
-    copied: usize,
+    /// The total size of the copies made for anchors and aliases.
+    copied_bytes: usize,
     duplicates: Vec<String>,
     too_deep: bool,
 }
@@ -70,9 +71,9 @@ impl Composer {
         while let Some(next) = parser.next_event() {
             let (event, span) = next.map_err(|error| scan_error(&error))?;
             let line = span.start.line();
-            let done = match event {
+            let document = match event {
                 Event::Scalar(text, style, anchor, tag) => {
-                    let merge = style == ScalarStyle::Plain && text == "<<" && tag.is_none() && self.wants_key();
+                    let merge = style == ScalarStyle::Plain && text == "<<" && tag.is_none() && self.expects_key();
                     if merge {
                         self.merge_key()
                     } else {
@@ -80,7 +81,7 @@ impl Composer {
                     }
                 }
                 Event::Alias(id) => {
-                    let aliased = self.aliased(id)?;
+                    let aliased = self.resolve_alias(id)?;
                     self.finish(aliased, 0, line)?
                 }
                 Event::SequenceStart(_, anchor, _) => self.open(Container::List(Vec::new()), anchor, line)?,
@@ -91,8 +92,8 @@ impl Composer {
                 Event::DocumentEnd | Event::StreamEnd => break,
                 _ => None,
             };
-            if let Some(done) = done {
-                root = done;
+            if let Some(document) = document {
+                root = document;
             }
         }
         let duplicates = match self.duplicates.as_slice() {
@@ -102,33 +103,36 @@ impl Composer {
         Ok(Parsed { value: root, duplicates, too_deep: self.too_deep })
     }
 
-    fn wants_key(&self) -> bool {
-        matches!(self.stack.last(), Some(Open { at: Container::Map { key: None, .. }, .. }))
+    fn expects_key(&self) -> bool {
+        matches!(self.stack.last(), Some(Frame { container: Container::Map { key: None, .. }, .. }))
     }
 
     fn merge_key(&mut self) -> Option<Value> {
-        if let Some(Open { at: Container::Map { key, .. }, .. }) = self.stack.last_mut() {
+        if let Some(Frame { container: Container::Map { key, .. }, .. }) = self.stack.last_mut() {
             *key = Some(Key::Merge);
         }
         None
     }
 
-    fn open(&mut self, at: Container, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
+    fn open(&mut self, container: Container, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
         if self.stack.len() >= MAX_DEPTH {
             return Err(Error::Yaml(format!("yaml: exceeded max depth of {MAX_DEPTH}")));
         }
-        if self.wants_key() {
-            let what =
-                if matches!(at, Container::List(_)) { "[]interface {}" } else { "map[interface {}]interface {}" };
-            return Err(Error::Yaml(format!("yaml: invalid map key: {what}{{}}")));
+        if self.expects_key() {
+            let go_type = if matches!(container, Container::List(_)) {
+                "[]interface {}"
+            } else {
+                "map[interface {}]interface {}"
+            };
+            return Err(Error::Yaml(format!("yaml: invalid map key: {go_type}{{}}")));
         }
-        self.stack.push(Open { anchor, at, line });
+        self.stack.push(Frame { anchor, container, line });
         Ok(None)
     }
 
     fn close(&mut self) -> Result<Option<Value>, Error> {
-        let Some(open) = self.stack.pop() else { return Ok(None) };
-        let value = match open.at {
+        let Some(frame) = self.stack.pop() else { return Ok(None) };
+        let value = match frame.container {
             Container::List(list) => Value::Array(list),
             Container::Map { mut map, merged, .. } => {
                 for (key, value) in merged.into_iter().flatten() {
@@ -137,23 +141,23 @@ impl Composer {
                 Value::Object(map)
             }
         };
-        let value = if self.stack.len() < KEPT_DEPTH {
+        let value = if self.stack.len() < MAX_RETAINED_DEPTH {
             value
         } else {
             self.too_deep = true;
             Value::Null
         };
-        self.finish(value, open.anchor, open.line)
+        self.finish(value, frame.anchor, frame.line)
     }
 
     /// Adds a complete value to the open container, or returns it as the document.
     fn finish(&mut self, value: Value, anchor: usize, line: usize) -> Result<Option<Value>, Error> {
         if anchor != 0 {
             let extent = Extent::of(&value);
-            charge(&mut self.copied, extent)?;
+            charge(&mut self.copied_bytes, extent)?;
             self.anchors.insert(anchor, (value.clone(), extent));
         }
-        match self.stack.last_mut().map(|open| &mut open.at) {
+        match self.stack.last_mut().map(|frame| &mut frame.container) {
             None => return Ok(Some(value)),
             Some(Container::List(list)) => list.push(value),
             Some(Container::Map { map, merged, key }) => match key.take() {
@@ -170,40 +174,40 @@ impl Composer {
         Ok(None)
     }
 
-    fn aliased(&mut self, id: usize) -> Result<Value, Error> {
+    fn resolve_alias(&mut self, id: usize) -> Result<Value, Error> {
         let Some((value, extent)) = self.anchors.get(&id) else {
             return Err(Error::Yaml("yaml: anchor value contains itself".to_owned()));
         };
-        if self.stack.len() + extent.depth > KEPT_DEPTH {
-            return Err(Error::Yaml(format!("yaml: exceeded max depth of {KEPT_DEPTH}")));
+        if self.stack.len() + extent.depth > MAX_RETAINED_DEPTH {
+            return Err(Error::Yaml(format!("yaml: exceeded max depth of {MAX_RETAINED_DEPTH}")));
         }
-        charge(&mut self.copied, *extent)?;
+        charge(&mut self.copied_bytes, *extent)?;
         Ok(value.clone())
     }
 }
 
 /// Counts a copy that is about to be made.
-fn charge(copied: &mut usize, extent: Extent) -> Result<(), Error> {
-    *copied += extent.bytes;
-    if *copied > MAX_COPIED {
+fn charge(copied_bytes: &mut usize, extent: Extent) -> Result<(), Error> {
+    *copied_bytes += extent.bytes;
+    if *copied_bytes > MAX_COPIED_BYTES {
         return Err(Error::Yaml("yaml: document contains excessive aliasing".to_owned()));
     }
     Ok(())
 }
 
 fn merge(merged: &mut Vec<Map<String, Value>>, value: Value) -> Result<(), Error> {
-    let wrong = || Error::Yaml("yaml: map merge requires map or sequence of maps as the value".to_owned());
+    let invalid_merge = || Error::Yaml("yaml: map merge requires map or sequence of maps as the value".to_owned());
     match value {
         Value::Object(map) => merged.push(map),
         Value::Array(list) => {
             for item in list {
                 match item {
                     Value::Object(map) => merged.push(map),
-                    _ => return Err(wrong()),
+                    _ => return Err(invalid_merge()),
                 }
             }
         }
-        _ => return Err(wrong()),
+        _ => return Err(invalid_merge()),
     }
     Ok(())
 }
@@ -218,16 +222,16 @@ struct Extent {
 impl Extent {
     fn of(value: &Value) -> Self {
         let mut extent = Self::default();
-        let mut left = vec![(value, 0)];
-        while let Some((value, at)) = left.pop() {
+        let mut stack = vec![(value, 0)];
+        while let Some((value, depth)) = stack.pop() {
             extent.bytes += VALUE_BYTES;
-            extent.depth = extent.depth.max(at);
+            extent.depth = extent.depth.max(depth);
             match value {
                 Value::String(text) => extent.bytes += text.len(),
-                Value::Array(list) => left.extend(list.iter().map(|value| (value, at + 1))),
+                Value::Array(list) => stack.extend(list.iter().map(|value| (value, depth + 1))),
                 Value::Object(map) => {
                     extent.bytes += map.keys().map(|key| VALUE_BYTES + key.len()).sum::<usize>();
-                    left.extend(map.values().map(|value| (value, at + 1)));
+                    stack.extend(map.values().map(|value| (value, depth + 1)));
                 }
                 _ => {}
             }
@@ -248,10 +252,10 @@ fn key_name(value: &Value) -> Result<String, Error> {
 }
 
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Error> {
-    let short = tag.and_then(Tag::core_suffix);
-    let wrong =
-        |found: &str, wanted: &str| Error::Yaml(format!("yaml: cannot decode !!{found} `{text}` as a !!{wanted}"));
-    let resolved = match (short, style) {
+    let core_tag = tag.and_then(Tag::core_suffix);
+    let tag_mismatch =
+        |found: &str, expected: &str| Error::Yaml(format!("yaml: cannot decode !!{found} `{text}` as a !!{expected}"));
+    let resolved = match (core_tag, style) {
         (Some("str"), _) => return Ok(text.into()),
         (None, _) if tag.is_some() => return Ok(text.into()),
         (None, ScalarStyle::Plain) | (Some(_), _) => match resolve::plain(text) {
@@ -267,8 +271,10 @@ fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Result<Value, Er
         Value::Number(_) => "int",
         _ => "str",
     };
-    match short {
-        Some(wanted) if wanted != found && !(wanted == "float" && found == "int") => Err(wrong(found, wanted)),
+    match core_tag {
+        Some(expected) if expected != found && !(expected == "float" && found == "int") => {
+            Err(tag_mismatch(found, expected))
+        }
         _ => Ok(resolved),
     }
 }
@@ -278,7 +284,7 @@ fn scan_error(error: &ScanError) -> Error {
     let line = error.marker().line();
     // That library counts lines from zero for parser errors and from one for scanner errors, and omits the number of
     // the first line.
-    let (words, scanner) = match error.kind() {
+    let (message, is_scanner_error) = match error.kind() {
         ErrorKind::MappingValueNotAllowed | ErrorKind::FlowMappingValueAdjacentCollection => {
             ("mapping values are not allowed in this context".to_owned(), true)
         }
@@ -307,8 +313,8 @@ fn scan_error(error: &ScanError) -> Error {
         ErrorKind::UnsupportedYamlMajorVersion => ("found incompatible YAML document".to_owned(), false),
         _ => (error.info(), true),
     };
-    let line = if scanner && line > 1 { line } else { line.saturating_sub(1) };
-    Error::Yaml(if line == 0 { format!("yaml: {words}") } else { format!("yaml: line {line}: {words}") })
+    let line = if is_scanner_error && line > 1 { line } else { line.saturating_sub(1) };
+    Error::Yaml(if line == 0 { format!("yaml: {message}") } else { format!("yaml: line {line}: {message}") })
 }
 
 #[cfg(test)]
@@ -355,7 +361,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_are_those_of_kubernetes() {
+    fn errors_match_upstream() {
         assert_eq!(error("a: b: c"), "yaml: mapping values are not allowed in this context");
         assert_eq!(error("a: 1\n b: 2"), "yaml: line 2: mapping values are not allowed in this context");
         assert_eq!(error("a:\n\t- b"), "yaml: line 2: found character that cannot start any token");
@@ -390,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_count_by_their_bytes() {
+    fn alias_expansion_is_limited_by_size() {
         let long = "x".repeat(1 << 20);
         let aliases = format!("a: &a {long}\nb: [{}]", ["*a"; 40].join(", "));
         let anchors = format!("a: {}{long}{}", "&a [".repeat(40), "]".repeat(40));
@@ -400,7 +406,7 @@ mod tests {
     }
 
     #[test]
-    fn it_nests_as_deep_as_json_does() {
+    fn depth_limit_matches_json() {
         let lists = |depth: usize, inner: &str| format!("{}{inner}{}", "[".repeat(depth), "]".repeat(depth));
         assert_eq!(value(&lists(300, "1")).to_string(), lists(300, "1"));
         assert_eq!(error(&lists(MAX_DEPTH + 1, "1")), "yaml: exceeded max depth of 10000");
@@ -410,7 +416,7 @@ mod tests {
 
     /// Matches libyaml, of which Kubernetes' parser is a port.
     #[test]
-    fn a_block_that_ends_the_body_gets_no_line_break_added() {
+    fn block_scalar_at_eof_gets_no_trailing_newline() {
         assert_eq!(value("a: |\n  text"), json!({"a": "text"}));
     }
 }

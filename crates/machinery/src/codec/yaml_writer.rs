@@ -34,7 +34,7 @@ fn node(out: &mut String, value: &Value, indent: usize, inline: bool) {
                 if i > 0 || !inline {
                     pad(out, indent);
                 }
-                out.push_str(&text(key, indent, false));
+                out.push_str(&format_string(key, indent, false));
                 out.push(':');
                 entry(out, value, indent);
             }
@@ -105,26 +105,26 @@ fn pad(out: &mut String, indent: usize) {
 
 fn scalar(value: &Value, indent: usize) -> String {
     match value {
-        Value::String(string) => text(string, indent, true),
+        Value::String(string) => format_string(string, indent, true),
         Value::Object(_) => "{}".to_owned(),
         Value::Array(_) => "[]".to_owned(),
         other => other.to_string(),
     }
 }
 
-fn text(string: &str, indent: usize, block: bool) -> String {
+fn format_string(string: &str, indent: usize, block: bool) -> String {
     let printable = string.chars().all(|c| c == '\n' || (!c.is_control() && c != '\u{feff}'));
     if !printable {
         return double_quoted(string);
     }
     if string.contains('\n') {
-        let starts_blank = string.starts_with([' ', '\n']);
-        return if block && !starts_blank { literal(string, indent + 2) } else { double_quoted(string) };
+        let starts_with_whitespace = string.starts_with([' ', '\n']);
+        return if block && !starts_with_whitespace { literal(string, indent + 2) } else { double_quoted(string) };
     }
     if !matches!(resolve::plain(string), Scalar::Value(Value::String(_))) || string == "<<" || looks_like_time(string) {
         return format!("\"{}\"", string.replace('\\', "\\\\").replace('"', "\\\""));
     }
-    if plain_is_fine(string) { string.to_owned() } else { format!("'{}'", string.replace('\'', "''")) }
+    if is_plain_safe(string) { string.to_owned() } else { format!("'{}'", string.replace('\'', "''")) }
 }
 
 fn literal(string: &str, indent: usize) -> String {
@@ -168,7 +168,7 @@ fn looks_like_time(string: &str) -> bool {
     bytes.len() >= 8 && bytes[..4].iter().all(u8::is_ascii_digit) && bytes[4] == b'-'
 }
 
-fn plain_is_fine(string: &str) -> bool {
+fn is_plain_safe(string: &str) -> bool {
     let special_start = string.starts_with([
         '-', '?', ':', ',', '[', ']', '{', '}', '#', '&', '*', '!', '|', '>', '\'', '"', '%', '@', '`', ' ', '=',
     ]);

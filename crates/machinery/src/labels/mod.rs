@@ -38,7 +38,7 @@ pub struct Requirement {
 pub enum Operator {
     /// `=`: the label exists and has the value.
     Equals,
-    /// `==`: the same.
+    /// `==`: the same as `=`.
     DoubleEquals,
     /// `!=`: the label is absent or has another value.
     NotEquals,
@@ -144,9 +144,9 @@ impl Requirement {
             _ => {}
         }
         for (i, value) in values.iter().enumerate() {
-            let wrong = names::is_label_value(value);
-            if !wrong.is_empty() {
-                errors.push(field::invalid(&values_path.index(i).key(key), value, wrong.join("; ")));
+            let messages = names::is_label_value(value);
+            if !messages.is_empty() {
+                errors.push(field::invalid(&values_path.index(i).key(key), value, messages.join("; ")));
             }
         }
         if errors.is_empty() { Ok(Self { key: key.to_owned(), operator, values }) } else { Err(errors) }
@@ -155,18 +155,18 @@ impl Requirement {
     /// Whether these labels match.
     pub fn matches<L: Labels + ?Sized>(&self, labels: &L) -> bool {
         let found = labels.lookup(&self.key);
-        let has_value = |value: &str| self.values.iter().any(|own| own == value);
+        let has_value = |value: &str| self.values.iter().any(|candidate| candidate == value);
         match self.operator {
             Operator::In | Operator::Equals | Operator::DoubleEquals => found.is_some_and(has_value),
             Operator::NotIn | Operator::NotEquals => !found.is_some_and(has_value),
             Operator::Exists => found.is_some(),
             Operator::DoesNotExist => found.is_none(),
-            Operator::GreaterThan => self.compared(found).is_some_and(|(label, bound)| label > bound),
-            Operator::LessThan => self.compared(found).is_some_and(|(label, bound)| label < bound),
+            Operator::GreaterThan => self.numeric_operands(found).is_some_and(|(label, bound)| label > bound),
+            Operator::LessThan => self.numeric_operands(found).is_some_and(|(label, bound)| label < bound),
         }
     }
 
-    fn compared(&self, found: Option<&str>) -> Option<(i64, i64)> {
+    fn numeric_operands(&self, found: Option<&str>) -> Option<(i64, i64)> {
         match self.values.as_slice() {
             [bound] => Some((found?.parse().ok()?, bound.parse().ok()?)),
             _ => None,
@@ -233,11 +233,11 @@ impl Selector {
         if selector.is_null() {
             return Ok(Self::nothing());
         }
-        let refused = |errors: ErrorList| Error::Selector(field::aggregate(&errors));
+        let to_error = |errors: ErrorList| Error::Selector(field::aggregate(&errors));
         let mut terms = Vec::new();
         for (key, value) in tree::map(selector, &["matchLabels"]).into_iter().flatten() {
             let value = value.as_str().unwrap_or_default().to_owned();
-            terms.push(Requirement::new(key, Operator::Equals, vec![value], &Path::nil()).map_err(refused)?);
+            terms.push(Requirement::new(key, Operator::Equals, vec![value], &Path::nil()).map_err(to_error)?);
         }
         for expression in tree::list(selector, &["matchExpressions"]) {
             let name = tree::text(expression, &["operator"]);
@@ -245,7 +245,7 @@ impl Selector {
                 .ok_or_else(|| Error::Selector(format!("{} is not a valid label selector operator", quote(name))))?;
             let values = tree::texts(expression, &["values"]);
             let key = tree::text(expression, &["key"]);
-            terms.push(Requirement::new(key, operator, values, &Path::nil()).map_err(refused)?);
+            terms.push(Requirement::new(key, operator, values, &Path::nil()).map_err(to_error)?);
         }
         Ok(Self::new(terms))
     }
@@ -267,11 +267,11 @@ impl Selector {
 
     /// Adds more terms.
     #[must_use]
-    pub fn and(self, more: impl IntoIterator<Item = Requirement>) -> Self {
+    pub fn and(self, requirements: impl IntoIterator<Item = Requirement>) -> Self {
         match self.terms {
             None => self,
             Some(mut terms) => {
-                terms.extend(more);
+                terms.extend(requirements);
                 Self::new(terms)
             }
         }
@@ -298,8 +298,8 @@ impl fmt::Display for Selector {
 }
 
 fn label_key_error(key: &str, path: &Path) -> Option<field::Error> {
-    let wrong = names::is_qualified_name(key);
-    (!wrong.is_empty()).then(|| field::invalid(path, key, wrong.join("; ")))
+    let messages = names::is_qualified_name(key);
+    (!messages.is_empty()).then(|| field::invalid(path, key, messages.join("; ")))
 }
 
 #[cfg(test)]

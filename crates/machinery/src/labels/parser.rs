@@ -13,18 +13,18 @@ const BINARY_OPERATORS: &str = "in, notin, =, ==, !=, gt, lt";
 enum Token {
     End,
     Unknown,
-    Close,
+    CloseParen,
     Comma,
     Not,
     DoubleEquals,
     Equals,
     Greater,
-    Word,
+    Identifier,
     In,
     Less,
     NotEquals,
     NotIn,
-    Open,
+    OpenParen,
 }
 
 pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, Error> {
@@ -35,7 +35,7 @@ pub(super) fn parse(text: &str) -> Result<Vec<Requirement>, Error> {
 
 fn symbol(text: &str) -> Option<Token> {
     Some(match text {
-        ")" => Token::Close,
+        ")" => Token::CloseParen,
         "," => Token::Comma,
         "!" => Token::Not,
         "==" => Token::DoubleEquals,
@@ -43,7 +43,7 @@ fn symbol(text: &str) -> Option<Token> {
         ">" => Token::Greater,
         "<" => Token::Less,
         "!=" => Token::NotEquals,
-        "(" => Token::Open,
+        "(" => Token::OpenParen,
         "in" => Token::In,
         "notin" => Token::NotIn,
         _ => return None,
@@ -85,7 +85,7 @@ fn scan(text: &str) -> Vec<(Token, String)> {
                 at += 1;
             }
             let word = &text[start..at];
-            tokens.push((symbol(word).unwrap_or(Token::Word), word.to_owned()));
+            tokens.push((symbol(word).unwrap_or(Token::Identifier), word.to_owned()));
         }
     }
 }
@@ -100,36 +100,36 @@ struct Parser {
 impl Parser {
     /// Peeks at the next token in a value position, where `in` and `notin` are identifiers.
     fn peek(&self) -> (Token, &str) {
-        match self.raw() {
-            (Token::In | Token::NotIn, word) => (Token::Word, word),
+        match self.peek_raw() {
+            (Token::In | Token::NotIn, word) => (Token::Identifier, word),
             other => other,
         }
     }
 
-    fn raw(&self) -> (Token, &str) {
+    fn peek_raw(&self) -> (Token, &str) {
         self.tokens.get(self.at).map_or((Token::End, ""), |(token, text)| (*token, text.as_str()))
     }
 
-    fn take(&mut self) -> (Token, String) {
+    fn consume(&mut self) -> (Token, String) {
         let (token, text) = self.peek();
-        let taken = (token, text.to_owned());
+        let next = (token, text.to_owned());
         self.at += 1;
-        taken
+        next
     }
 
     fn requirements(mut self) -> Result<Vec<Requirement>, String> {
         let mut requirements = Vec::new();
         loop {
             match self.peek() {
-                (Token::Word | Token::Not, _) => {
+                (Token::Identifier | Token::Not, _) => {
                     let requirement =
-                        self.requirement().map_err(|why| format!("unable to parse requirement: {why}"))?;
+                        self.requirement().map_err(|error| format!("unable to parse requirement: {error}"))?;
                     requirements.push(requirement);
-                    match self.take() {
+                    match self.consume() {
                         (Token::End, _) => return Ok(requirements),
                         (Token::Comma, _) => {
                             let (next, found) = self.peek();
-                            if !matches!(next, Token::Word | Token::Not) {
+                            if !matches!(next, Token::Identifier | Token::Not) {
                                 return Err(format!("found '{found}', expected: identifier after ','"));
                             }
                         }
@@ -160,12 +160,12 @@ impl Parser {
     }
 
     fn key(&mut self) -> Result<(String, Option<Operator>), String> {
-        let (mut token, mut word) = self.take();
+        let (mut token, mut word) = self.consume();
         let negated = token == Token::Not;
         if negated {
-            (token, word) = self.take();
+            (token, word) = self.consume();
         }
-        if token != Token::Word {
+        if token != Token::Identifier {
             return Err(format!("found '{word}', expected: identifier"));
         }
         if let Some(error) = label_key_error(&word, &Path::nil()) {
@@ -180,7 +180,7 @@ impl Parser {
     }
 
     fn operator(&mut self) -> Result<Operator, String> {
-        let (token, found) = self.raw();
+        let (token, found) = self.peek_raw();
         let operator = match token {
             Token::In => Operator::In,
             Token::NotIn => Operator::NotIn,
@@ -196,18 +196,22 @@ impl Parser {
     }
 
     fn values(&mut self) -> Result<BTreeSet<String>, String> {
-        let (token, found) = self.take();
-        if token != Token::Open {
+        let (token, found) = self.consume();
+        if token != Token::OpenParen {
             return Err(format!("found '{found}' expected: '('"));
         }
         let (token, found) = self.peek();
         let found = found.to_owned();
         match token {
-            Token::Word | Token::Comma => {
-                let values = self.word_list()?;
-                if self.take().0 == Token::Close { Ok(values) } else { Err(format!("found '{found}', expected: ')'")) }
+            Token::Identifier | Token::Comma => {
+                let values = self.identifier_list()?;
+                if self.consume().0 == Token::CloseParen {
+                    Ok(values)
+                } else {
+                    Err(format!("found '{found}', expected: ')'"))
+                }
             }
-            Token::Close => {
+            Token::CloseParen => {
                 self.at += 1;
                 Ok(BTreeSet::from([String::new()]))
             }
@@ -215,25 +219,25 @@ impl Parser {
         }
     }
 
-    fn word_list(&mut self) -> Result<BTreeSet<String>, String> {
-        let mut words = BTreeSet::new();
+    fn identifier_list(&mut self) -> Result<BTreeSet<String>, String> {
+        let mut identifiers = BTreeSet::new();
         loop {
-            match self.take() {
-                (Token::Word, word) => {
-                    words.insert(word);
+            match self.consume() {
+                (Token::Identifier, word) => {
+                    identifiers.insert(word);
                     match self.peek() {
                         (Token::Comma, _) => {}
-                        (Token::Close, _) => return Ok(words),
+                        (Token::CloseParen, _) => return Ok(identifiers),
                         (_, found) => return Err(format!("found '{found}', expected: ',' or ')'")),
                     }
                 }
                 (Token::Comma, _) => {
                     // Nothing between two commas means the empty value.
-                    if words.is_empty() || matches!(self.peek().0, Token::Close | Token::Comma) {
-                        words.insert(String::new());
+                    if identifiers.is_empty() || matches!(self.peek().0, Token::CloseParen | Token::Comma) {
+                        identifiers.insert(String::new());
                     }
-                    if self.peek().0 == Token::Close {
-                        return Ok(words);
+                    if self.peek().0 == Token::CloseParen {
+                        return Ok(identifiers);
                     }
                 }
                 (_, found) => return Err(format!("found '{found}', expected: ',', or identifier")),
@@ -245,8 +249,8 @@ impl Parser {
         if matches!(self.peek().0, Token::End | Token::Comma) {
             return Ok(BTreeSet::from([String::new()]));
         }
-        match self.take() {
-            (Token::Word, word) => Ok(BTreeSet::from([word])),
+        match self.consume() {
+            (Token::Identifier, word) => Ok(BTreeSet::from([word])),
             (_, found) => Err(format!("found '{found}', expected: identifier")),
         }
     }

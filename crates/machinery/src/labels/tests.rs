@@ -11,8 +11,8 @@ fn labels(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn selectors_are_written_as_they_are_read() {
-    for (text, written) in [
+fn parses_and_formats_selectors() {
+    for (text, expected) in [
         ("", ""),
         ("a=b", "a=b"),
         ("x==y , a!=b", "a!=b,x==y"),
@@ -26,12 +26,12 @@ fn selectors_are_written_as_they_are_read() {
         ("in=notin", "in=notin"),
         ("x in (in, notin)", "x in (in,notin)"),
     ] {
-        assert_eq!(Selector::parse(text).unwrap().to_string(), written, "{text}");
+        assert_eq!(Selector::parse(text).unwrap().to_string(), expected, "{text}");
     }
 }
 
 #[test]
-fn errors_are_upstreams() {
+fn errors_match_upstream() {
     assert_eq!(error("tier in ("), "unable to parse requirement: found '', expected: ',', ')' or identifier");
     assert_eq!(error("=a"), "found '=', expected: !, identifier, or 'end of string'");
     assert_eq!(error("a b"), "unable to parse requirement: found 'b', expected: in, notin, =, ==, !=, gt, lt");
@@ -62,7 +62,7 @@ fn errors_are_upstreams() {
 }
 
 #[test]
-fn labels_match_or_not() {
+fn matches_labels() {
     let web = labels(&[("app", "web"), ("n", "5")]);
     for (text, matches) in [
         ("", true),
@@ -84,7 +84,7 @@ fn labels_match_or_not() {
 }
 
 #[test]
-fn label_selectors_of_objects() {
+fn converts_label_selector_objects() {
     let selector = json!({"matchLabels": {"app": "web"}, "matchExpressions": [
         {"key": "tier", "operator": "NotIn", "values": ["db"]}, {"key": "x", "operator": "Exists"}]});
     let parsed = Selector::from_label_selector(&selector).unwrap();

@@ -19,14 +19,14 @@ fn validate_labels(labels: Option<&Map<String, Value>>, path: &Path) -> ErrorLis
     for (key, value) in labels.into_iter().flatten() {
         errors.extend(validate_label_name(key, path));
         let value = value.as_str().unwrap_or_default();
-        errors.extend(names::is_label_value(value).into_iter().map(|wrong| field::invalid(path, value, wrong)));
+        errors.extend(names::is_label_value(value).into_iter().map(|detail| field::invalid(path, value, detail)));
     }
     errors
 }
 
 /// Validates a label key.
 fn validate_label_name(name: &str, path: &Path) -> ErrorList {
-    names::is_qualified_name(name).into_iter().map(|wrong| field::invalid(path, name, wrong)).collect()
+    names::is_qualified_name(name).into_iter().map(|detail| field::invalid(path, name, detail)).collect()
 }
 
 /// Validates a `LabelSelector`. Null is valid.
@@ -61,7 +61,7 @@ fn validate_expression(expression: &Value, options: Options, path: &Path) -> Err
         for (i, value) in values.iter().enumerate() {
             let value = value.as_str().unwrap_or_default();
             let path = path.child("values").index(i);
-            errors.extend(names::is_label_value(value).into_iter().map(|wrong| field::invalid(&path, value, wrong)));
+            errors.extend(names::is_label_value(value).into_iter().map(|detail| field::invalid(&path, value, detail)));
         }
     }
     errors

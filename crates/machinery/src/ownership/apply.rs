@@ -4,21 +4,21 @@
 use serde_json::Value;
 
 use super::author::{Author, SYSTEM_FIELDS};
-use super::check::misfits;
+use super::check::schema_violations;
 use super::last_applied::{self, KUBECTL};
 use super::managers::{self, APPLY, Manager, UPDATE};
 use super::merge::{field_set, merge};
 use super::prune::Pruning;
 use super::set::Element;
-use super::versions::{ConversionError, Effects, InUse, Versions};
+use super::versions::{ActiveVersions, ConversionError, Effects, Versions};
 use crate::meta;
 
 /// The manager of the fields that existed before the first apply.
-const BEFORE: &str = "before-first-apply";
+const BEFORE_FIRST_APPLY: &str = "before-first-apply";
 
 /// Why a configuration was not applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ApplyError {
     /// It does not match its schema. Each entry is a path and a reason.
     Misfit(Vec<String>),
     /// It changes fields that other managers own.
@@ -47,28 +47,28 @@ impl Author<'_> {
         live: &Value,
         config: &Value,
         force: bool,
-    ) -> Result<Value, Refusal> {
+    ) -> Result<Value, ApplyError> {
         let ty = self.version.root();
-        let misfits = misfits(ty, config);
-        if !misfits.is_empty() {
-            return Err(Refusal::Misfit(misfits));
+        let violations = schema_violations(ty, config);
+        if !violations.is_empty() {
+            return Err(ApplyError::Misfit(violations));
         }
         let mut live = live.clone();
         let mut others = self.take_managers(&mut live);
-        let versions = InUse::reconcile(self.version, versions, &mut others);
-        let last = others.iter().position(|manager| self.is(manager, APPLY)).map(|at| others.remove(at));
+        let versions = ActiveVersions::reconcile(self.version, versions, &mut others);
+        let last = others.iter().position(|manager| self.is_entry_for(manager, APPLY)).map(|at| others.remove(at));
 
         let applied = field_set(ty, config).without_trees(&self.version.ignored);
         let mut new = merge(ty, Some(&live), Some(config)).unwrap_or_default();
         if let Some(last) = &last {
             let pruning = Pruning { versions: &versions, last, applied: &applied, others: &others };
-            new = pruning.prune(new).await.map_err(Refusal::Conversion)?;
+            new = pruning.prune(new).await.map_err(ApplyError::Conversion)?;
         }
 
-        let effects = versions.effects(&live, &new).await.map_err(Refusal::Conversion)?;
+        let effects = versions.effects(&live, &new).await.map_err(ApplyError::Conversion)?;
         let conflicts = take_fields(&mut others, &effects);
         if !force {
-            self.refuse(conflicts, &live)?;
+            self.reject_conflicts(conflicts, &live)?;
         }
 
         let time = if new == live { last.map(|last| last.time).unwrap_or_default() } else { self.time() };
@@ -77,7 +77,7 @@ impl Author<'_> {
         others.push(self.manager(APPLY, time, owned));
         managers::write(&mut new, others);
         if self.manager == KUBECTL {
-            last_applied::note(&mut new, config);
+            last_applied::update_annotation(&mut new, config);
         }
         Ok(new)
     }
@@ -88,18 +88,18 @@ impl Author<'_> {
         if !managers.is_empty() || meta::uid(live).is_empty() {
             return managers;
         }
-        let all = self.version.effect(&self.version.empty(), live).taken;
-        vec![Author { manager: BEFORE, ..*self }.manager(UPDATE, self.time(), all)]
+        let fields = self.version.effect(&self.version.empty(), live).changed;
+        vec![Author { manager: BEFORE_FIRST_APPLY, ..*self }.manager(UPDATE, self.time(), fields)]
     }
 
     /// Rejects conflicts, except those between kubectl and its own client-side apply.
-    fn refuse(&self, mut conflicts: Vec<Conflict>, live: &Value) -> Result<(), Refusal> {
+    fn reject_conflicts(&self, mut conflicts: Vec<Conflict>, live: &Value) -> Result<(), ApplyError> {
         if self.manager == KUBECTL && !conflicts.is_empty() {
-            let own = last_applied::unchanged(self.version, live);
-            conflicts.retain(|conflict| !own.contains(&conflict.field));
+            let client_side_fields = last_applied::unchanged_paths(self.version, live);
+            conflicts.retain(|conflict| !client_side_fields.contains(&conflict.field));
         }
         conflicts.sort_by(|a, b| a.manager.cmp(&b.manager));
-        if conflicts.is_empty() { Ok(()) } else { Err(Refusal::Conflict(conflicts)) }
+        if conflicts.is_empty() { Ok(()) } else { Err(ApplyError::Conflict(conflicts)) }
     }
 }
 
@@ -107,8 +107,8 @@ impl Author<'_> {
 fn take_fields(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict> {
     let mut conflicts = Vec::new();
     for manager in managers {
-        let effect = effects.on(manager);
-        let contested = manager.fields.intersection(&effect.taken);
+        let effect = effects.for_manager(manager);
+        let contested = manager.fields.intersection(&effect.changed);
         conflicts
             .extend(contested.paths().into_iter().map(|field| Conflict { manager: manager.display_name(), field }));
         manager.fields.remove(&contested);
@@ -116,3 +116,9 @@ fn take_fields(managers: &mut [Manager], effects: &Effects<'_>) -> Vec<Conflict>
     }
     conflicts
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ApplyError`")]
+pub type Refusal = ApplyError;

@@ -5,10 +5,10 @@ use std::sync::LazyLock;
 use jiff::Timestamp;
 use serde_json::Value;
 
-use super::check::has_names;
+use super::check::items_have_identity;
 use super::managers::{self, Manager, UPDATE};
 use super::set::{Element, Set};
-use super::versions::{Effects, InUse, Version, Versions};
+use super::versions::{ActiveVersions, Effects, Version, Versions};
 use crate::{meta, time};
 
 /// The field manager and target of a create, update, patch or apply.
@@ -31,62 +31,63 @@ impl Author<'_> {
     ///
     /// Field tracking never fails an update: if the managers cannot be computed, those of `old` are retained.
     pub async fn update(&self, versions: &impl Versions, old: &Value, new: &mut Value) {
-        let mut managers = self.managers_before(old, managers::take(new));
+        let mut managers = self.initial_managers(old, managers::take(new));
         // Objects without managed fields remain untracked.
         if managers.is_empty() && !meta::uid(old).is_empty() {
             return;
         }
-        let versions = InUse::reconcile(self.version, versions, &mut managers);
-        if has_names(self.version.root(), old)
-            && has_names(self.version.root(), new)
+        let versions = ActiveVersions::reconcile(self.version, versions, &mut managers);
+        if items_have_identity(self.version.root(), old)
+            && items_have_identity(self.version.root(), new)
             && let Ok(effects) = versions.effects(old, new).await
         {
-            self.take_over(effects, &mut managers);
-            managers::cap(&mut managers);
+            self.take_ownership(effects, &mut managers);
+            managers::cap_updaters(&mut managers);
         } else {
-            managers = managers::of(old);
+            managers = managers::from_object(old);
         }
         managers::write(new, managers);
     }
 
     /// Returns the managers in the request, or else those of the object. A single empty entry resets them.
-    fn managers_before(&self, old: &Value, brought: Vec<Value>) -> Vec<Manager> {
-        let noted = meta::managed_fields(old);
-        let is_requested = self.subresource.is_empty() && !brought.is_empty();
+    fn initial_managers(&self, old: &Value, requested: Vec<Value>) -> Vec<Manager> {
+        let stored = meta::managed_fields(old);
+        let is_requested = self.subresource.is_empty() && !requested.is_empty();
         if is_requested
-            && let [Value::Object(only)] = brought.as_slice()
+            && let [Value::Object(only)] = requested.as_slice()
             && only.is_empty()
         {
             return Vec::new();
         }
         // Usually the request carries the object's own managers, so nothing needs to be copied.
-        let read = if is_requested || brought.as_slice() == noted { managers::read(brought) } else { None };
-        read.unwrap_or_else(|| managers::of(old))
+        let parsed = if is_requested || requested.as_slice() == stored { managers::read(requested) } else { None };
+        parsed.unwrap_or_else(|| managers::from_object(old))
     }
 
     /// Makes the author the sole owner of the fields that an update changed.
-    fn take_over(&self, effects: Effects<'_>, managers: &mut Vec<Manager>) {
-        let is_own = |manager: &Manager| self.is(manager, UPDATE) && manager.api_version == self.version.api_version;
-        let own = managers.iter().position(is_own);
+    fn take_ownership(&self, effects: Effects<'_>, managers: &mut Vec<Manager>) {
+        let is_author_entry =
+            |manager: &Manager| self.is_entry_for(manager, UPDATE) && manager.api_version == self.version.api_version;
+        let author_index = managers.iter().position(is_author_entry);
         for (index, manager) in managers.iter_mut().enumerate() {
-            let effect = effects.on(manager);
+            let effect = effects.for_manager(manager);
             // Skip the author's own entry: rewriting the same fields leaves its set unchanged and updates only its
             // time.
-            if own != Some(index) {
-                manager.fields.remove(&effect.taken);
+            if author_index != Some(index) {
+                manager.fields.remove(&effect.changed);
             }
             manager.fields.remove(&effect.removed);
         }
-        let taken = effects.own.taken;
-        if taken.is_empty() {
+        let changed = effects.request.changed;
+        if changed.is_empty() {
             return;
         }
-        match own.and_then(|own| managers.get_mut(own)) {
-            Some(own) => {
-                own.fields.add(taken);
-                own.time = self.time();
+        match author_index.and_then(|at| managers.get_mut(at)) {
+            Some(entry) => {
+                entry.fields.add(changed);
+                entry.time = self.time();
             }
-            None => managers.push(self.manager(UPDATE, self.time(), taken)),
+            None => managers.push(self.manager(UPDATE, self.time(), changed)),
         }
     }
 
@@ -95,7 +96,7 @@ impl Author<'_> {
     }
 
     /// Whether this is the author's entry for an operation, in any version.
-    pub(super) fn is(&self, manager: &Manager, operation: &str) -> bool {
+    pub(super) fn is_entry_for(&self, manager: &Manager, operation: &str) -> bool {
         manager.operation == operation && manager.name == self.manager && manager.subresource == self.subresource
     }
 

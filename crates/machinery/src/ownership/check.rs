@@ -5,26 +5,26 @@ use std::collections::HashSet;
 use serde_json::Value;
 
 use super::set::Element;
-use super::typed::{Form, Typed};
+use super::typed::{Granularity, Typed};
 use crate::go;
 use crate::schema::Shape;
 
 /// Returns the schema violations as `.path: reason`, with Kubernetes' messages.
-pub(super) fn misfits(ty: Typed<'_>, value: &Value) -> Vec<String> {
-    let mut found = Vec::new();
-    check(ty, value, "", &mut found);
-    found
+pub(super) fn schema_violations(ty: Typed<'_>, value: &Value) -> Vec<String> {
+    let mut violations = Vec::new();
+    check(ty, value, "", &mut violations);
+    violations
 }
 
 /// Joins schema violations into one message.
-pub fn told(misfits: &[String]) -> String {
-    match misfits {
+pub fn format_violations(violations: &[String]) -> String {
+    match violations {
         [only] => only.clone(),
         several => format!("errors:\n  {}", several.join("\n  ")),
     }
 }
 
-fn check(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
+fn check(ty: Typed<'_>, value: &Value, path: &str, violations: &mut Vec<String>) {
     let unstructured = || format!("&{{{}}}", go::sprint(value));
     let expected = match (ty.shape(), value) {
         (_, Value::Null) | (Shape::Any | Shape::Free | Shape::AnyOf(_), _) => return,
@@ -32,13 +32,13 @@ fn check(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
             for (name, value) in fields {
                 let path = format!("{path}{}", Element::field(name));
                 match ty.child(name) {
-                    Some(child) => check(child, value, &path, found),
-                    None => found.push(format!("{path}: field not declared in schema")),
+                    Some(child) => check(child, value, &path, violations),
+                    None => violations.push(format!("{path}: field not declared in schema")),
                 }
             }
             return;
         }
-        (Shape::List { .. }, Value::Array(items)) => return check_items(ty, items, path, found),
+        (Shape::List { .. }, Value::Array(items)) => return check_items(ty, items, path, violations),
         (Shape::Bool, Value::Bool(_))
         | (Shape::Int32 | Shape::Int64 | Shape::Double, Value::Number(_))
         | (Shape::String | Shape::Bytes | Shape::Duration, Value::String(_))
@@ -55,46 +55,54 @@ fn check(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
         (Shape::String | Shape::Bytes | Shape::Duration, _) => format!("expected string, got {}", unstructured()),
         _ => format!("expected any scalar, got {}", unstructured()),
     };
-    found.push(if path.is_empty() { expected } else { format!("{path}: {expected}") });
+    violations.push(if path.is_empty() { expected } else { format!("{path}: {expected}") });
 }
 
-fn check_items(ty: Typed<'_>, items: &[Value], path: &str, found: &mut Vec<String>) {
+fn check_items(ty: Typed<'_>, items: &[Value], path: &str, violations: &mut Vec<String>) {
     let Some(item_type) = ty.item() else { return };
     let mut seen = HashSet::new();
     for (index, item) in items.iter().enumerate() {
-        let element = match ty.form() {
-            Form::Items(list) => match list.element(item) {
+        let element = match ty.granularity() {
+            Granularity::Items(list) => match list.element(item) {
                 Ok(element) => element,
-                Err(why) => {
-                    found.push(format!("{path}: element {index}: {why}"));
+                Err(error) => {
+                    violations.push(format!("{path}: element {index}: {error}"));
                     return;
                 }
             },
             _ => Element::Index(index),
         };
         if seen.contains(&element) {
-            found.push(format!("{path}: duplicate entries for key {element}"));
+            violations.push(format!("{path}: duplicate entries for key {element}"));
         }
-        check(item_type, item, &format!("{path}{element}"), found);
+        check(item_type, item, &format!("{path}{element}"), violations);
         seen.insert(element);
     }
 }
 
 /// Whether every list item has an identity. Otherwise the object's fields cannot be tracked.
-pub(super) fn has_names(ty: Typed<'_>, value: &Value) -> bool {
+pub(super) fn items_have_identity(ty: Typed<'_>, value: &Value) -> bool {
     match value {
         Value::Object(fields) => {
             let mut nested = fields.iter().filter(|(_, value)| value.is_object() || value.is_array());
-            nested.all(|(name, value)| ty.child(name).is_none_or(|child| has_names(child, value)))
+            nested.all(|(name, value)| ty.child(name).is_none_or(|child| items_have_identity(child, value)))
         }
         Value::Array(items) => {
-            let Some(of) = ty.item() else { return true };
-            let is_known = |item: &Value| match ty.form() {
-                Form::Items(list) => list.knows(item),
+            let Some(item_type) = ty.item() else { return true };
+            let has_identity = |item: &Value| match ty.granularity() {
+                Granularity::Items(list) => list.has_identity(item),
                 _ => true,
             };
-            items.iter().all(|item| is_known(item) && has_names(of, item))
+            items.iter().all(|item| has_identity(item) && items_have_identity(item_type, item))
         }
         _ => true,
     }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `format_violations`")]
+pub fn told(violations: &[String]) -> String {
+    format_violations(violations)
 }

@@ -2,9 +2,9 @@
 
 use serde_json::{Map, Value};
 
-use super::merge::group;
+use super::merge::group_by_identity;
 use super::set::{Element, Set};
-use super::typed::{Form, Items, Typed};
+use super::typed::{Granularity, Items, Typed};
 
 /// The added, modified and removed fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -40,23 +40,23 @@ impl Comparison {
         new: Option<&Value>,
         ignored: Ignored<'_>,
     ) {
-        if ignored.holds(element) {
+        if ignored.contains(element) {
             return;
         }
-        let mut below = Self::default();
-        let is_leaf = below.children(ty, old, new, ignored.below(element));
+        let mut nested = Self::default();
+        let is_leaf = nested.children(ty, old, new, ignored.child(element));
         let (added, removed) = (old.is_none(), old.is_some() && new.is_none());
-        self.modified.put(element, is_leaf && !added && !removed, below.modified);
-        self.removed.put(element, removed, below.removed);
-        self.added.put(element, added, below.added);
+        self.modified.put(element, is_leaf && !added && !removed, nested.modified);
+        self.removed.put(element, removed, nested.removed);
+        self.added.put(element, added, nested.added);
     }
 
     /// Compares the children. Returns whether the value is a leaf: it is atomic, or both sides are empty.
     fn children(&mut self, ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
-        match ty.form() {
-            Form::Whole => true,
-            Form::Fields => self.fields(ty, old, new, ignored),
-            Form::Items(list) => self.items(list, old, new, ignored),
+        match ty.granularity() {
+            Granularity::Atomic => true,
+            Granularity::Fields => self.fields(ty, old, new, ignored),
+            Granularity::Items(list) => self.items(list, old, new, ignored),
         }
     }
 
@@ -69,8 +69,8 @@ impl Comparison {
         if old.is_empty() && new.is_empty() {
             return true;
         }
-        let gone = old.keys().filter(|name| !new.contains_key(*name));
-        for name in new.keys().chain(gone) {
+        let removed = old.keys().filter(|name| !new.contains_key(*name));
+        for name in new.keys().chain(removed) {
             let (before, after) = (old.get(name), new.get(name));
             if let Some(child) = ty.child(name).filter(|_| before != after) {
                 self.visit(&Element::field(name), child, before, after, ignored);
@@ -80,22 +80,22 @@ impl Comparison {
     }
 
     fn items(&mut self, list: Items<'_>, old: Option<&Value>, new: Option<&Value>, ignored: Ignored<'_>) -> bool {
-        fn of(side: Option<&Value>) -> &[Value] {
+        fn as_items(side: Option<&Value>) -> &[Value] {
             side.and_then(Value::as_array).map_or(&[], Vec::as_slice)
         }
-        let (old, new) = (of(old), of(new));
+        let (old, new) = (as_items(old), as_items(new));
         if old.is_empty() && new.is_empty() {
             return true;
         }
-        let (old, new) = (group(old, list), group(new, list));
-        let gone = old.keys().filter(|element| !new.contains_key(*element));
-        for element in new.keys().chain(gone) {
+        let (old, new) = (group_by_identity(old, list), group_by_identity(new, list));
+        let removed = old.keys().filter(|element| !new.contains_key(*element));
+        for element in new.keys().chain(removed) {
             let before = old.get(element).map_or(&[][..], Vec::as_slice);
             let after = new.get(element).map_or(&[][..], Vec::as_slice);
             if before == after {
                 continue;
             }
-            let mut visit = |old, new| self.visit(element, list.of, old, new, ignored);
+            let mut visit = |old, new| self.visit(element, list.item_type, old, new, ignored);
             match (before, after) {
                 ([] | [_], [] | [_]) => visit(before.first().copied(), after.first().copied()),
                 // Duplicate items are treated as one.
@@ -121,11 +121,11 @@ impl Comparison {
 // === impl Ignored ===
 
 impl Ignored<'_> {
-    fn holds(self, element: &Element) -> bool {
+    fn contains(self, element: &Element) -> bool {
         self.0.iter().flatten().any(|set| set.members.contains(element))
     }
 
-    fn below(self, element: &Element) -> Self {
+    fn child(self, element: &Element) -> Self {
         Self(self.0.map(|set| set?.children.get(element)))
     }
 }

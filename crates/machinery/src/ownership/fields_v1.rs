@@ -8,17 +8,17 @@ use super::set::{Element, Set};
 pub(super) fn write(set: &Set) -> Value {
     let mut map = Map::new();
     for element in set.members.iter().filter(|element| set.children.get(*element).is_none_or(Set::is_empty)) {
-        map.insert(name(element), Value::Object(Map::new()));
+        map.insert(encode_element(element), Value::Object(Map::new()));
     }
-    for (element, below) in set.children.iter().filter(|(_, below)| !below.is_empty()) {
-        let mut inner = match write(below) {
+    for (element, subtree) in set.children.iter().filter(|(_, subtree)| !subtree.is_empty()) {
+        let mut inner = match write(subtree) {
             Value::Object(inner) => inner,
             _ => Map::new(),
         };
         if set.members.contains(element) {
             inner.insert(".".to_owned(), Value::Object(Map::new()));
         }
-        map.insert(name(element), Value::Object(inner));
+        map.insert(encode_element(element), Value::Object(inner));
     }
     Value::Object(map)
 }
@@ -26,59 +26,67 @@ pub(super) fn write(set: &Set) -> Value {
 /// Parses a set. Returns `None` if it is malformed.
 pub(super) fn read(value: &Value) -> Option<Set> {
     let mut set = Set::default();
-    for (key, below) in value.as_object()? {
+    for (key, subtree) in value.as_object()? {
         if key == "." {
             continue;
         }
-        let element = element(key)?;
-        let inner = below.as_object()?;
+        let element = parse_element(key)?;
+        let inner = subtree.as_object()?;
         if inner.is_empty() || inner.contains_key(".") {
             set.members.insert(element.clone());
         }
         if inner.keys().any(|key| key != ".") {
-            set.children.insert(element, read(below)?);
+            set.children.insert(element, read(subtree)?);
         }
     }
     Some(set)
 }
 
 /// Whether a set is in the canonical form that [`write`] produces, so that it can be reused without parsing.
-pub(super) fn is_settled(fields: &Value) -> bool {
-    fields.as_object().is_some_and(|fields| fields.iter().all(|(key, below)| is_step(key) && is_branch(below)))
+pub(super) fn is_canonical(fields: &Value) -> bool {
+    fields.as_object().is_some_and(|fields| {
+        fields.iter().all(|(key, subtree)| is_canonical_key(key) && is_canonical_subtree(subtree))
+    })
 }
 
 /// Whether this is a valid subtree of a canonical set.
-fn is_branch(below: &Value) -> bool {
-    let Some(inner) = below.as_object() else { return false };
+fn is_canonical_subtree(subtree: &Value) -> bool {
+    let Some(inner) = subtree.as_object() else { return false };
     let is_valid_dot = |dot: &Value| inner.len() > 1 && dot.as_object().is_some_and(Map::is_empty);
     inner.get(".").is_none_or(is_valid_dot)
-        && inner.iter().filter(|(key, _)| *key != ".").all(|(key, below)| is_step(key) && is_branch(below))
+        && inner
+            .iter()
+            .filter(|(key, _)| *key != ".")
+            .all(|(key, subtree)| is_canonical_key(key) && is_canonical_subtree(subtree))
 }
 
-fn is_step(key: &str) -> bool {
-    key.starts_with("f:") || element(key).is_some_and(|element| name(&element) == key)
+fn is_canonical_key(key: &str) -> bool {
+    key.starts_with("f:") || parse_element(key).is_some_and(|element| encode_element(&element) == key)
 }
 
 /// Whether a canonical set contains all paths of `set`.
-pub(super) fn holds(fields: &Value, set: &Set) -> bool {
-    let at = |element: &Element| fields.get(name(element));
-    set.members.iter().all(|element| at(element).is_some_and(ends))
-        && set.children.iter().all(|(element, below)| at(element).map_or(below.is_empty(), |inner| holds(inner, below)))
+pub(super) fn contains_all(fields: &Value, set: &Set) -> bool {
+    let lookup = |element: &Element| fields.get(encode_element(element));
+    set.members.iter().all(|element| lookup(element).is_some_and(is_member))
+        && set
+            .children
+            .iter()
+            .all(|(element, subtree)| lookup(element).map_or(subtree.is_empty(), |inner| contains_all(inner, subtree)))
 }
 
 /// Whether a canonical set contains any path of `set`.
-pub(super) fn meets(fields: &Value, set: &Set) -> bool {
-    let at = |element: &Element| fields.get(name(element));
-    set.members.iter().any(|element| at(element).is_some_and(ends))
-        || set.children.iter().any(|(element, below)| at(element).is_some_and(|inner| meets(inner, below)))
+pub(super) fn intersects(fields: &Value, set: &Set) -> bool {
+    let lookup = |element: &Element| fields.get(encode_element(element));
+    set.members.iter().any(|element| lookup(element).is_some_and(is_member))
+        || set.children.iter().any(|(element, subtree)| lookup(element).is_some_and(|inner| intersects(inner, subtree)))
 }
 
 /// Whether the path with this subtree is itself a member.
-fn ends(below: &Value) -> bool {
-    below.as_object().is_some_and(|inner| inner.is_empty() || inner.contains_key("."))
+fn is_member(subtree: &Value) -> bool {
+    subtree.as_object().is_some_and(|inner| inner.is_empty() || inner.contains_key("."))
 }
 
-fn name(element: &Element) -> String {
+fn encode_element(element: &Element) -> String {
     match element {
         Element::Field(field) => ["f:", field].concat(),
         Element::Value(value) => format!("v:{value}"),
@@ -92,7 +100,7 @@ fn name(element: &Element) -> String {
     }
 }
 
-fn element(name: &str) -> Option<Element> {
+fn parse_element(name: &str) -> Option<Element> {
     let (kind, rest) = name.split_once(':')?;
     match kind {
         "f" => Some(Element::field(rest)),
@@ -121,7 +129,7 @@ mod tests {
         });
         let set = read(&fields).unwrap();
         assert_eq!(write(&set), fields);
-        assert!(is_settled(&fields) && holds(&fields, &set) && meets(&fields, &set));
+        assert!(is_canonical(&fields) && contains_all(&fields, &set) && intersects(&fields, &set));
         assert!(read(&json!({"x": {}})).is_none());
         assert!(read(&json!([])).is_none());
     }
@@ -138,7 +146,7 @@ mod tests {
             json!({"x": {}}),
             json!([]),
         ] {
-            assert!(!is_settled(&fields), "{fields}");
+            assert!(!is_canonical(&fields), "{fields}");
         }
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::Value;
 
-use super::check::misfits;
+use super::check::schema_violations;
 use super::merge::field_set;
 use super::versions::Version;
 use crate::codec::deep;
@@ -15,22 +15,23 @@ pub(super) const KUBECTL: &str = "kubectl";
 /// The annotation in which `kubectl apply` stores the applied configuration.
 const ANNOTATION: &str = "kubectl.kubernetes.io/last-applied-configuration";
 /// The maximum total size of annotations, in bytes.
-const MAX_ANNOTATIONS: usize = 256 << 10;
+const MAX_ANNOTATIONS_BYTES: usize = 256 << 10;
 
 /// The paths of the fields that `kubectl apply` set and that have not changed since.
-pub(super) fn unchanged(version: &Version, live: &Value) -> HashSet<String> {
-    let fits = |last: &Value| last["apiVersion"] == version.api_version && misfits(version.root(), last).is_empty();
+pub(super) fn unchanged_paths(version: &Version, live: &Value) -> HashSet<String> {
+    let is_usable =
+        |last: &Value| last["apiVersion"] == version.api_version && schema_violations(version.root(), last).is_empty();
     let last = meta::annotation(live, ANNOTATION).and_then(|last| deep::from_slice::<Value>(last.as_bytes()).ok());
-    let Some(last) = last.filter(fits) else { return HashSet::new() };
-    let since = version.effect(&last, live);
+    let Some(last) = last.filter(is_usable) else { return HashSet::new() };
+    let changes = version.effect(&last, live);
     let mut fields = field_set(version.root(), &last);
-    fields.remove(&since.taken);
-    fields.remove(&since.removed);
+    fields.remove(&changes.changed);
+    fields.remove(&changes.removed);
     fields.paths().into_iter().collect()
 }
 
 /// Updates the last-applied annotation if the object has one.
-pub(super) fn note(applied: &mut Value, config: &Value) {
+pub(super) fn update_annotation(applied: &mut Value, config: &Value) {
     if meta::annotation(applied, ANNOTATION).is_none_or(str::is_empty) {
         return;
     }
@@ -39,7 +40,7 @@ pub(super) fn note(applied: &mut Value, config: &Value) {
     let annotations = tree::ensure_map(applied, &["metadata", "annotations"]);
     annotations.insert(ANNOTATION.to_owned(), Value::String(go::json(&config) + "\n"));
     let length = |(key, value): (&String, &Value)| key.len() + value.as_str().map_or(0, str::len);
-    if annotations.iter().map(length).sum::<usize>() > MAX_ANNOTATIONS {
+    if annotations.iter().map(length).sum::<usize>() > MAX_ANNOTATIONS_BYTES {
         annotations.remove(ANNOTATION);
     }
 }

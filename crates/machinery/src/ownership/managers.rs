@@ -3,14 +3,14 @@
 use serde_json::{Map, Value, json};
 
 use super::fields_v1;
-use super::owned::Owned;
+use super::owned::OwnedFields;
 use crate::go::quote;
 use crate::{meta, tree};
 
 /// Update managers beyond this number are merged into one.
 const MAX_UPDATERS: usize = 10;
 /// The manager that they are merged into.
-const ANCIENT: &str = "ancient-changes";
+const ANCIENT_CHANGES: &str = "ancient-changes";
 /// The operation of a manager that uses server-side apply.
 pub(super) const APPLY: &str = "Apply";
 /// The operation of every other manager.
@@ -24,27 +24,27 @@ pub(super) struct Manager {
     pub(super) api_version: String,
     pub(super) subresource: String,
     pub(super) time: String,
-    pub(super) fields: Owned,
+    pub(super) fields: OwnedFields,
 }
 
 /// Merges the oldest update managers into one per version, until they are within the limit.
-pub(super) fn cap(managers: &mut Vec<Manager>) {
+pub(super) fn cap_updaters(managers: &mut Vec<Manager>) {
     managers.retain(|manager| !manager.fields.is_empty());
     let mut excess = managers.iter().filter(|manager| manager.operation == UPDATE).count().saturating_sub(MAX_UPDATERS);
     if excess == 0 {
         return;
     }
     sort(managers);
-    managers.sort_by_key(|manager| manager.name != ANCIENT);
+    managers.sort_by_key(|manager| manager.name != ANCIENT_CHANGES);
     for manager in std::mem::take(managers) {
         let is_older = |older: &Manager| older.operation == UPDATE && older.api_version == manager.api_version;
-        let folds = excess > 0 && manager.operation == UPDATE;
-        let Some(at) = folds.then(|| managers.iter().position(is_older)).flatten() else {
+        let should_merge = excess > 0 && manager.operation == UPDATE;
+        let Some(at) = should_merge.then(|| managers.iter().position(is_older)).flatten() else {
             managers.push(manager);
             continue;
         };
         let ancient = &mut managers[at];
-        (ancient.name, ancient.subresource) = (ANCIENT.to_owned(), String::new());
+        (ancient.name, ancient.subresource) = (ANCIENT_CHANGES.to_owned(), String::new());
         ancient.fields.add(manager.fields.into_set());
         ancient.time = manager.time.max(std::mem::take(&mut ancient.time));
         excess -= 1;
@@ -53,20 +53,20 @@ pub(super) fn cap(managers: &mut Vec<Manager>) {
 
 /// Sorts apply managers first, then by time, then by name.
 fn sort(managers: &mut [Manager]) {
-    fn place(m: &Manager) -> (bool, &str, &str, &str, &str) {
+    fn sort_key(m: &Manager) -> (bool, &str, &str, &str, &str) {
         (m.operation != APPLY, &m.time, &m.name, &m.api_version, &m.subresource)
     }
-    managers.sort_by(|a, b| place(a).cmp(&place(b)));
+    managers.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
 }
 
 /// Parses `managedFields` entries. Returns `None` if they are malformed.
 pub(super) fn read(entries: Vec<Value>) -> Option<Vec<Manager>> {
-    let fits = entries.iter().enumerate().all(|(index, entry)| check(index, entry).is_ok());
-    if fits { entries.into_iter().map(Manager::read).collect() } else { None }
+    let is_valid = entries.iter().enumerate().all(|(index, entry)| check(index, entry).is_ok());
+    if is_valid { entries.into_iter().map(Manager::read).collect() } else { None }
 }
 
 /// An object's managers; empty if they are malformed.
-pub(super) fn of(object: &Value) -> Vec<Manager> {
+pub(super) fn from_object(object: &Value) -> Vec<Manager> {
     read(meta::managed_fields(object).to_vec()).unwrap_or_default()
 }
 
@@ -93,7 +93,7 @@ fn check(index: usize, entry: &Value) -> Result<(), String> {
     match tree::text(entry, &["fieldsType"]) {
         "FieldsV1" => Ok(()),
         "" => Err(format!("missing fieldsType in managed fields entry {index}")),
-        other => Err(format!("invalid fieldsType {} in managed fields entry {index}", quote(other))),
+        b => Err(format!("invalid fieldsType {} in managed fields entry {index}", quote(b))),
     }
 }
 
@@ -109,7 +109,7 @@ pub(super) fn take(object: &mut Value) -> Vec<Value> {
 pub(super) fn write(object: &mut Value, mut managers: Vec<Manager>) {
     managers.retain(|manager| !manager.fields.is_empty());
     sort(&mut managers);
-    let entries: Vec<Value> = managers.into_iter().map(Manager::entry).collect();
+    let entries: Vec<Value> = managers.into_iter().map(Manager::into_entry).collect();
     let metadata = tree::ensure_map(object, &["metadata"]);
     if entries.is_empty() {
         metadata.remove("managedFields");
@@ -124,7 +124,7 @@ impl Manager {
     /// Parses an entry that passed [`check`]. Returns `None` if its field set is malformed.
     fn read(mut entry: Value) -> Option<Self> {
         let mut take = |key: &str| entry.get_mut(key).map(Value::take).unwrap_or_default();
-        let fields = Owned::read(take("fieldsV1"))?;
+        let fields = OwnedFields::read(take("fieldsV1"))?;
         let mut text = |key: &str| match take(key) {
             Value::String(text) => text,
             _ => String::new(),
@@ -151,7 +151,7 @@ impl Manager {
         text
     }
 
-    fn entry(self) -> Value {
+    fn into_entry(self) -> Value {
         let mut entry = Map::new();
         for (key, value) in [
             ("manager", self.name),
@@ -171,17 +171,25 @@ impl Manager {
 }
 
 /// Whether two objects differ only in their managers' timestamps.
-pub fn same_but_times(one: &Value, other: &Value) -> bool {
-    let entries = || meta::managed_fields(one).iter().zip(meta::managed_fields(other));
+pub fn eq_ignoring_timestamps(a: &Value, b: &Value) -> bool {
+    let entries = || meta::managed_fields(a).iter().zip(meta::managed_fields(b));
     let metadata = |object| tree::map(object, &["metadata"]);
-    alike(one.as_object(), other.as_object(), "metadata")
-        && alike(metadata(one), metadata(other), "managedFields")
-        && meta::managed_fields(one).len() == meta::managed_fields(other).len()
-        && entries().all(|(one, other)| alike(one.as_object(), other.as_object(), "time"))
+    eq_except(a.as_object(), b.as_object(), "metadata")
+        && eq_except(metadata(a), metadata(b), "managedFields")
+        && meta::managed_fields(a).len() == meta::managed_fields(b).len()
+        && entries().all(|(a, b)| eq_except(a.as_object(), b.as_object(), "time"))
 }
 
 /// Whether two maps are equal except for one key.
-fn alike(one: Option<&Map<String, Value>>, other: Option<&Map<String, Value>>, but: &str) -> bool {
-    let other = other.into_iter().flatten().filter(|(key, _)| *key != but);
-    one.into_iter().flatten().filter(|(key, _)| *key != but).eq(other)
+fn eq_except(a: Option<&Map<String, Value>>, b: Option<&Map<String, Value>>, ignored_key: &str) -> bool {
+    let b = b.into_iter().flatten().filter(|(key, _)| *key != ignored_key);
+    a.into_iter().flatten().filter(|(key, _)| *key != ignored_key).eq(b)
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `eq_ignoring_timestamps`")]
+pub fn same_but_times(a: &Value, b: &Value) -> bool {
+    eq_ignoring_timestamps(a, b)
 }

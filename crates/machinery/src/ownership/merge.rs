@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, HashMap};
 use serde_json::{Map, Value};
 
 use super::set::{Element, Set};
-use super::typed::{Form, Items, Typed};
+use super::typed::{Granularity, Items, Typed};
 
 /// The paths of a value's fields, down to its atomic values.
 pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
     let mut set = Set::default();
-    match (ty.form(), value) {
-        (Form::Fields, Value::Object(fields)) => {
+    match (ty.granularity(), value) {
+        (Granularity::Fields, Value::Object(fields)) => {
             for (name, value) in fields {
                 let Some(child) = ty.child(name) else { continue };
                 let is_empty = value.is_null() || value.as_object().is_some_and(Map::is_empty);
@@ -19,14 +19,14 @@ pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
                 set.put(&Element::field(name), is_leaf, field_set(child, value));
             }
         }
-        (Form::Items(list), Value::Array(items)) => {
-            for (element, items) in group(items, list) {
-                let below = match items.as_slice() {
-                    [item] => field_set(list.of, item),
+        (Granularity::Items(list), Value::Array(items)) => {
+            for (element, items) in group_by_identity(items, list) {
+                let subtree = match items.as_slice() {
+                    [item] => field_set(list.item_type, item),
                     // Duplicate items are treated as one.
                     _ => Set::default(),
                 };
-                set.put(&element, true, below);
+                set.put(&element, true, subtree);
             }
         }
         _ => {}
@@ -36,15 +36,15 @@ pub(super) fn field_set(ty: Typed<'_>, value: &Value) -> Set {
 
 /// Whether nothing inside a value can be owned separately.
 fn is_leaf(ty: Typed<'_>, value: &Value) -> bool {
-    match ty.form() {
-        Form::Whole => true,
-        Form::Fields => !value.is_object(),
-        Form::Items(_) => !value.is_array(),
+    match ty.granularity() {
+        Granularity::Atomic => true,
+        Granularity::Fields => !value.is_object(),
+        Granularity::Items(_) => !value.is_array(),
     }
 }
 
 /// Groups a list's items by identity. Items without one are skipped.
-pub(super) fn group<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element, Vec<&'v Value>> {
+pub(super) fn group_by_identity<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element, Vec<&'v Value>> {
     let mut grouped: BTreeMap<Element, Vec<&Value>> = BTreeMap::new();
     for item in items {
         if let Ok(element) = list.element(item) {
@@ -56,12 +56,12 @@ pub(super) fn group<'v>(items: &'v [Value], list: Items<'_>) -> BTreeMap<Element
 
 /// Merges `new` into `old`. Returns `None` if nothing is left.
 pub(super) fn merge(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
-    match ty.form() {
-        Form::Whole => new.or(old).cloned(),
+    match ty.granularity() {
+        Granularity::Atomic => new.or(old).cloned(),
         // A non-map replaces a map. Null, like an empty map, leaves its contents unchanged.
-        Form::Fields if new.is_some_and(|new| !new.is_object() && !new.is_null()) => new.cloned(),
-        Form::Fields => merge_fields(ty, old, new),
-        Form::Items(list) => merge_items(list, old, new),
+        Granularity::Fields if new.is_some_and(|new| !new.is_object() && !new.is_null()) => new.cloned(),
+        Granularity::Fields => merge_fields(ty, old, new),
+        Granularity::Items(list) => merge_items(list, old, new),
     }
 }
 
@@ -73,8 +73,8 @@ fn merge_fields(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Opti
         return new.or(old).cloned();
     }
     let mut merged = Map::new();
-    let gone = before.keys().filter(|name| !after.contains_key(*name));
-    for name in after.keys().chain(gone) {
+    let only_old = before.keys().filter(|name| !after.contains_key(*name));
+    for name in after.keys().chain(only_old) {
         let (old, new) = (before.get(name), after.get(name));
         let value = match ty.child(name) {
             Some(child) => merge(child, old, new),
@@ -88,17 +88,17 @@ fn merge_fields(ty: Typed<'_>, old: Option<&Value>, new: Option<&Value>) -> Opti
 }
 
 /// The first index and the count of each element in a list.
-fn places<'e>(items: &'e [(Element, &Value)]) -> HashMap<&'e Element, (usize, usize)> {
-    let mut places = HashMap::with_capacity(items.len());
+fn positions<'e>(items: &'e [(Element, &Value)]) -> HashMap<&'e Element, (usize, usize)> {
+    let mut positions = HashMap::with_capacity(items.len());
     for (at, (element, _)) in items.iter().enumerate() {
-        places.entry(element).or_insert((at, 0)).1 += 1;
+        positions.entry(element).or_insert((at, 0)).1 += 1;
     }
-    places
+    positions
 }
 
 /// Items keep the order of `new`. Those only in `old` keep their positions relative to the others.
 fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Option<Value> {
-    fn known<'v>(side: Option<&'v Value>, list: Items<'_>) -> Vec<(Element, &'v Value)> {
+    fn identified<'v>(side: Option<&'v Value>, list: Items<'_>) -> Vec<(Element, &'v Value)> {
         let items = side.and_then(Value::as_array).into_iter().flatten();
         items.filter_map(|item| Some((list.element(item).ok()?, item))).collect()
     }
@@ -106,41 +106,42 @@ fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Opt
     if is_empty(old) && is_empty(new) {
         return new.or(old).cloned();
     }
-    let (before, after) = (known(old, list), known(new, list));
-    let (in_before, in_after) = (places(&before), places(&after));
+    let (before, after) = (identified(old, list), identified(new, list));
+    let (in_before, in_after) = (positions(&before), positions(&after));
     // With duplicate items, it is ambiguous which one is being changed.
-    let old_of = |element: &Element| match in_before.get(element) {
+    let old_item = |element: &Element| match in_before.get(element) {
         Some((at, 1)) => Some(before[*at].1),
         _ => None,
     };
     let mut shared = after.iter().map(|(element, _)| element).filter(|e| in_before.contains_key(e)).peekable();
     let mut merged = Vec::with_capacity(before.len().max(after.len()));
-    let (mut left, mut right) = (0, 0);
+    let (mut old_index, mut new_index) = (0, 0);
     loop {
-        match (before.get(left), after.get(right)) {
+        match (before.get(old_index), after.get(new_index)) {
             (None, None) => break,
-            (Some((one, _)), Some((other, item))) if one == other => {
-                merged.extend(merge(list.of, old_of(one), Some(item)));
+            (Some((old_element, _)), Some((new_element, item))) if old_element == new_element => {
+                merged.extend(merge(list.item_type, old_item(old_element), Some(item)));
                 shared.next();
-                (left, right) = (left + 1, right + 1);
+                (old_index, new_index) = (old_index + 1, new_index + 1);
             }
             // This item has moved, and another comes next.
-            (Some((one, _)), Some(_))
-                if in_after.contains_key(one) && shared.peek().is_some_and(|next| *next != one) =>
+            (Some((old_element, _)), Some(_))
+                if in_after.contains_key(old_element) && shared.peek().is_some_and(|next| *next != old_element) =>
             {
-                left += 1
+                old_index += 1
             }
-            (Some((one, item)), _) if !in_after.contains_key(one) => {
-                merged.extend(merge(list.of, Some(item), None));
-                left += 1;
+            (Some((old_element, item)), _) if !in_after.contains_key(old_element) => {
+                merged.extend(merge(list.item_type, Some(item), None));
+                old_index += 1;
             }
-            (one, other) => {
-                let is_done = |(one, _): &(Element, _)| in_after.get(one).is_some_and(|(at, _)| *at < right);
-                left += usize::from(one.is_some_and(is_done));
-                if let Some((element, item)) = other {
-                    merged.extend(merge(list.of, old_of(element), Some(item)));
+            (old_entry, new_entry) => {
+                let is_done =
+                    |(old_element, _): &(Element, _)| in_after.get(old_element).is_some_and(|(at, _)| *at < new_index);
+                old_index += usize::from(old_entry.is_some_and(is_done));
+                if let Some((element, item)) = new_entry {
+                    merged.extend(merge(list.item_type, old_item(element), Some(item)));
                     shared.next_if_eq(&element);
-                    right += 1;
+                    new_index += 1;
                 }
             }
         }
@@ -149,47 +150,48 @@ fn merge_items(list: Items<'_>, old: Option<&Value>, new: Option<&Value>) -> Opt
 }
 
 /// Removes fields from a value. A list or map that loses everything becomes null.
-pub(super) fn without(ty: Typed<'_>, value: &Value, gone: &Set) -> Value {
-    if gone.is_empty() {
+pub(super) fn remove_fields(ty: Typed<'_>, value: &Value, removed: &Set) -> Value {
+    if removed.is_empty() {
         return value.clone();
     }
-    match (ty.form(), value) {
-        (Form::Fields, Value::Object(fields)) => {
-            let mut left = Map::new();
+    match (ty.granularity(), value) {
+        (Granularity::Fields, Value::Object(fields)) => {
+            let mut remaining = Map::new();
             for (name, value) in fields {
                 let element = Element::field(name);
-                if gone.members.contains(&element) {
+                if removed.members.contains(&element) {
                     continue;
                 }
-                let value = match (gone.children.get(&element), ty.child(name)) {
-                    (Some(below), Some(child)) => without(child, value, below),
+                let value = match (removed.children.get(&element), ty.child(name)) {
+                    (Some(subtree), Some(child)) => remove_fields(child, value, subtree),
                     _ => value.clone(),
                 };
-                left.insert(name.clone(), value);
+                remaining.insert(name.clone(), value);
             }
-            if left.is_empty() { Value::Null } else { Value::Object(left) }
+            if remaining.is_empty() { Value::Null } else { Value::Object(remaining) }
         }
-        (Form::Items(list), Value::Array(items)) => {
-            let mut left = Vec::new();
+        (Granularity::Items(list), Value::Array(items)) => {
+            let mut remaining = Vec::new();
             for item in items {
                 let element = list.element(item).ok();
-                if element.as_ref().is_some_and(|element| gone.members.contains(element)) {
+                if element.as_ref().is_some_and(|element| removed.members.contains(element)) {
                     continue;
                 }
-                let below = element.and_then(|element| gone.children.get(&element));
-                left.push(below.map_or_else(|| item.clone(), |below| without(list.of, item, below)));
+                let subtree = element.and_then(|element| removed.children.get(&element));
+                remaining
+                    .push(subtree.map_or_else(|| item.clone(), |subtree| remove_fields(list.item_type, item, subtree)));
             }
-            if left.is_empty() { Value::Null } else { Value::Array(left) }
+            if remaining.is_empty() { Value::Null } else { Value::Array(remaining) }
         }
-        (Form::Whole, Value::Object(_) | Value::Array(_)) => Value::Null,
+        (Granularity::Atomic, Value::Object(_) | Value::Array(_)) => Value::Null,
         _ => value.clone(),
     }
 }
 
 /// Adds every parent field to the set, since owning a part retains the enclosing object.
-pub(super) fn with_fields(ty: Typed<'_>, set: &Set) -> Set {
+pub(super) fn with_parent_fields(ty: Typed<'_>, set: &Set) -> Set {
     let mut out = Set { members: set.members.clone(), ..Set::default() };
-    for (element, below) in &set.children {
+    for (element, subtree) in &set.children {
         let child = match element {
             Element::Field(name) => {
                 if ty.declares(name) {
@@ -199,8 +201,8 @@ pub(super) fn with_fields(ty: Typed<'_>, set: &Set) -> Set {
             }
             _ => ty.item(),
         };
-        let below = child.map_or_else(|| below.clone(), |child| with_fields(child, below));
-        out.children.insert(element.clone(), below);
+        let subtree = child.map_or_else(|| subtree.clone(), |child| with_parent_fields(child, subtree));
+        out.children.insert(element.clone(), subtree);
     }
     out
 }

@@ -1,8 +1,8 @@
 //! Field ownership: `metadata.managedFields`.
 //!
-//! With a create, update or patch ([`Author::update`]), an [`Author`] takes ownership of the fields that it changes. With
-//! an apply ([`Author::apply`]), its configuration is merged into the object and it owns every field that it specified. An
-//! [`overlay`] merges a configuration without recording a manager.
+//! With a create, update or patch ([`Author::update`]), an [`Author`] takes ownership of the fields that it changes.
+//! With an apply ([`Author::apply`]), its configuration is merged into the object and it owns every field that it
+//! specified. An [`overlay`] merges a configuration without recording a manager.
 
 mod apply;
 mod author;
@@ -21,10 +21,15 @@ mod set;
 mod typed;
 mod versions;
 
-pub use apply::{Conflict, Refusal};
+pub use apply::{ApplyError, Conflict};
 pub use author::Author;
-pub use check::told;
-pub use managers::{check_managers, same_but_times};
-pub use overlay::{Unfit, overlay};
+pub use check::format_violations;
+pub use managers::{check_managers, eq_ignoring_timestamps};
+pub use overlay::{OverlayError, overlay};
 pub use set::{Element, Set};
 pub use versions::{ConversionError, OneVersion, Version, Versions};
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {apply::Refusal, check::told, managers::same_but_times, overlay::Unfit};

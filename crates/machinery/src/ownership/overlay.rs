@@ -2,17 +2,17 @@
 
 use serde_json::Value;
 
-use super::check::{misfits, told};
+use super::check::{format_violations, schema_violations};
 use super::merge::merge;
 use super::set::Element;
-use super::typed::{Form, Typed};
+use super::typed::{Granularity, Typed};
 use crate::schema::{Schema, Shape, TypeId};
 
 /// Why a configuration could not be merged, with Kubernetes' messages.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum OverlayError {
     /// It does not match its schema. Each entry is a path and a reason.
-    #[error("failed to convert patch object to typed object: {}", told(.0))]
+    #[error("failed to convert patch object to typed object: {}", format_violations(.0))]
     Misfit(Vec<String>),
     /// It sets parts of the atomic values at these paths.
     #[error("invalid ApplyConfiguration: may not mutate atomic arrays, maps or structs: {}", .0.join(", "))]
@@ -22,26 +22,26 @@ pub enum Unfit {
 /// Merges `config` into `object` as server-side apply does, without changing the managers.
 ///
 /// Atomic lists, maps and objects are rejected, because the parts that `config` omits would be lost.
-pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> Result<Value, Unfit> {
+pub fn overlay(schema: &Schema, ty: TypeId, object: &Value, config: &Value) -> Result<Value, OverlayError> {
     let ty = Typed::new(schema, ty);
-    let misfits = misfits(ty, config);
-    if !misfits.is_empty() {
-        return Err(Unfit::Misfit(misfits));
+    let violations = schema_violations(ty, config);
+    if !violations.is_empty() {
+        return Err(OverlayError::Misfit(violations));
     }
     let mut atomic = Vec::new();
     find_atomic(ty, config, "", &mut atomic);
     if !atomic.is_empty() {
-        return Err(Unfit::Atomic(atomic));
+        return Err(OverlayError::Atomic(atomic));
     }
     Ok(merge(ty, Some(object), Some(config)).unwrap_or_default())
 }
 
 /// Collects the paths of the atomic lists, maps and objects in `value`.
 fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>) {
-    let is_whole = matches!(ty.form(), Form::Whole);
+    let is_atomic = matches!(ty.granularity(), Granularity::Atomic);
     match value {
         Value::Object(fields) => {
-            if is_whole {
+            if is_atomic {
                 found.push(path.to_owned());
             }
             // Map keys are not fields, so their values are not searched.
@@ -52,7 +52,7 @@ fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>
             }
         }
         Value::Array(items) => {
-            if is_whole || matches!(ty.shape(), Shape::Free) {
+            if is_atomic || matches!(ty.shape(), Shape::Free) {
                 found.push(path.to_owned());
             }
             let Some(item_type) = ty.item() else { return };
@@ -63,3 +63,9 @@ fn find_atomic(ty: Typed<'_>, value: &Value, path: &str, found: &mut Vec<String>
         _ => {}
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `OverlayError`")]
+pub type Unfit = OverlayError;

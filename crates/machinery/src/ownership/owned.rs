@@ -10,20 +10,20 @@ use super::{fields_v1, reconcile};
 
 /// The fields of a manager.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Owned {
+pub(super) struct OwnedFields {
     /// The serialized set, in canonical form. Null means empty.
-    printed: Value,
+    serialized: Value,
     /// The parsed set, which takes precedence once present.
     set: Option<Set>,
 }
 
-// === impl Owned ===
+// === impl OwnedFields ===
 
-impl Owned {
+impl OwnedFields {
     /// Reads a `FieldsV1` value. Returns `None` if it is malformed.
     pub(super) fn read(fields: Value) -> Option<Self> {
-        if fields.is_null() || fields_v1::is_settled(&fields) {
-            return Some(Self { printed: fields, set: None });
+        if fields.is_null() || fields_v1::is_canonical(&fields) {
+            return Some(Self { serialized: fields, set: None });
         }
         fields_v1::read(&fields).map(Self::from)
     }
@@ -32,7 +32,7 @@ impl Owned {
     pub(super) fn write(self) -> Value {
         match self.set {
             Some(set) => fields_v1::write(&set),
-            None => self.printed,
+            None => self.serialized,
         }
     }
 
@@ -40,7 +40,7 @@ impl Owned {
     pub(super) fn is_empty(&self) -> bool {
         match &self.set {
             Some(set) => set.is_empty(),
-            None => self.printed.as_object().is_none_or(Map::is_empty),
+            None => self.serialized.as_object().is_none_or(Map::is_empty),
         }
     }
 
@@ -48,53 +48,53 @@ impl Owned {
     pub(super) fn set(&self) -> Cow<'_, Set> {
         match &self.set {
             Some(set) => Cow::Borrowed(set),
-            None => Cow::Owned(fields_v1::read(&self.printed).unwrap_or_default()),
+            None => Cow::Owned(fields_v1::read(&self.serialized).unwrap_or_default()),
         }
     }
 
     /// Converts into the set.
     pub(super) fn into_set(mut self) -> Set {
-        std::mem::take(self.open())
+        std::mem::take(self.set_mut())
     }
 
     /// Adds fields.
     pub(super) fn add(&mut self, other: Set) {
-        if self.set.is_some() || !fields_v1::holds(&self.printed, &other) {
-            self.open().add(other);
+        if self.set.is_some() || !fields_v1::contains_all(&self.serialized, &other) {
+            self.set_mut().add(other);
         }
     }
 
     /// Removes fields.
     pub(super) fn remove(&mut self, other: &Set) {
-        if self.meets(other) {
-            self.open().remove(other);
+        if self.may_intersect(other) {
+            self.set_mut().remove(other);
         }
     }
 
     /// The fields that are in both.
     pub(super) fn intersection(&self, other: &Set) -> Set {
-        if self.meets(other) { self.set().intersection(other) } else { Set::default() }
+        if self.may_intersect(other) { self.set().intersection(other) } else { Set::default() }
     }
 
     /// Reconciles the fields with the current schema.
     pub(super) fn reconcile(&mut self, ty: Typed<'_>) {
-        if self.set.is_some() || reconcile::is_outdated(ty, &self.printed) {
-            reconcile::reconcile(ty, self.open());
+        if self.set.is_some() || reconcile::is_outdated(ty, &self.serialized) {
+            reconcile::reconcile(ty, self.set_mut());
         }
     }
 
-    fn meets(&self, other: &Set) -> bool {
-        self.set.is_some() || fields_v1::meets(&self.printed, other)
+    fn may_intersect(&self, other: &Set) -> bool {
+        self.set.is_some() || fields_v1::intersects(&self.serialized, other)
     }
 
-    fn open(&mut self) -> &mut Set {
-        self.set.get_or_insert_with(|| fields_v1::read(&self.printed).unwrap_or_default())
+    fn set_mut(&mut self) -> &mut Set {
+        self.set.get_or_insert_with(|| fields_v1::read(&self.serialized).unwrap_or_default())
     }
 }
 
-impl From<Set> for Owned {
+impl From<Set> for OwnedFields {
     fn from(set: Set) -> Self {
-        Self { printed: Value::Null, set: Some(set) }
+        Self { serialized: Value::Null, set: Some(set) }
     }
 }
 
@@ -107,7 +107,7 @@ mod tests {
     #[test]
     fn sets_are_parsed_only_when_changed() {
         let fields = json!({"f:spec": {".": {}, "f:a": {}, "f:b": {"f:c": {}}}});
-        let mut owned = Owned::read(fields.clone()).unwrap();
+        let mut owned = OwnedFields::read(fields.clone()).unwrap();
         owned.remove(&Set::of(&[&["spec", "b"], &["status"]]));
         owned.add(Set::of(&[&["spec"], &["spec", "b", "c"]]));
         assert_eq!(owned.intersection(&Set::of(&[&["spec", "x"]])), Set::default());
@@ -120,9 +120,9 @@ mod tests {
 
     #[test]
     fn non_canonical_sets_are_normalized() {
-        let owned = Owned::read(json!({".": {}, "f:a": {".": {}}})).unwrap();
+        let owned = OwnedFields::read(json!({".": {}, "f:a": {".": {}}})).unwrap();
         assert_eq!(owned.write(), json!({"f:a": {}}));
-        assert!(Owned::read(json!({"x": {}})).is_none());
-        assert!(Owned::read(Value::Null).unwrap().is_empty());
+        assert!(OwnedFields::read(json!({"x": {}})).is_none());
+        assert!(OwnedFields::read(Value::Null).unwrap().is_empty());
     }
 }

@@ -6,17 +6,17 @@ use serde_json::Value;
 
 use super::author::SYSTEM_FIELDS;
 use super::managers::Manager;
-use super::merge::{field_set, with_fields, without};
+use super::merge::{field_set, remove_fields, with_parent_fields};
 use super::set::Set;
 use super::typed::Typed;
-use super::versions::{ConversionError, InUse, Version, Versions};
+use super::versions::{ActiveVersions, ConversionError, Version, Versions};
 
 /// The pruning of one apply.
 pub(super) struct Pruning<'a, V> {
-    pub(super) versions: &'a InUse<'a, V>,
-    /// The fields that it applies now.
+    pub(super) versions: &'a ActiveVersions<'a, V>,
+    /// The manager's entry from its previous apply.
     pub(super) last: &'a Manager,
-    /// The configuration that it applies now.
+    /// The fields that the manager applies now.
     pub(super) applied: &'a Set,
     /// All other managers.
     pub(super) others: &'a [Manager],
@@ -27,56 +27,60 @@ impl<V: Versions> Pruning<'_, V> {
     /// each version's managers own.
     pub(super) async fn prune(&self, merged: Value) -> Result<Value, ConversionError> {
         let versions = self.versions;
-        let (own, version) = (versions.own, versions.with_paths_of(self.last));
+        let (request_version, version) = (versions.request, versions.with_paths_of(self.last));
         let ty = version.root();
-        let whole = versions.convert(Cow::Borrowed(&merged), own, version).await?;
-        let (all, last) = (paths(ty, &whole), with_fields(ty, &self.last.fields.set()));
+        let full = versions.convert(Cow::Borrowed(&merged), request_version, version).await?;
+        let (all_paths, last) = (paths(ty, &full), with_parent_fields(ty, &self.last.fields.set()));
 
-        let mut pruned = self.with_owned(version, &whole, all.clone(), &without(ty, &whole, &last));
+        let mut pruned = self.restore_owned(version, &full, all_paths.clone(), &remove_fields(ty, &full, &last));
         // The manager must not remove unowned fields, such as defaults.
-        let prunable = all.intersection(&last);
-        let mut gone = missing(ty, prunable.clone(), &pruned);
-        for other in versions.unlike(version) {
-            if gone.is_empty() {
+        let prunable = all_paths.intersection(&last);
+        let mut removed = missing(ty, prunable.clone(), &pruned);
+        for other in versions.with_different_paths(version) {
+            if removed.is_empty() {
                 break;
             }
-            let whole = versions.convert(Cow::Borrowed(&merged), own, other).await?;
-            let part = versions.convert(Cow::Owned(pruned), version, other).await?;
-            let part = self.with_owned(other, &whole, paths(other.root(), &whole), &part);
-            pruned = versions.convert(Cow::Owned(part), other, version).await?.into_owned();
-            gone = missing(ty, prunable.clone(), &pruned);
+            let full = versions.convert(Cow::Borrowed(&merged), request_version, other).await?;
+            let partial = versions.convert(Cow::Owned(pruned), version, other).await?;
+            let partial = self.restore_owned(other, &full, paths(other.root(), &full), &partial);
+            pruned = versions.convert(Cow::Owned(partial), other, version).await?.into_owned();
+            removed = missing(ty, prunable.clone(), &pruned);
         }
-        if gone.is_empty() {
+        if removed.is_empty() {
             return Ok(merged);
         }
-        Ok(versions.convert(Cow::Owned(without(ty, &whole, &gone)), version, own).await?.into_owned())
+        Ok(versions
+            .convert(Cow::Owned(remove_fields(ty, &full, &removed)), version, request_version)
+            .await?
+            .into_owned())
     }
 
-    /// Restores to `part` the fields of `whole` that this version's managers own. `all` holds the paths of `whole`.
-    fn with_owned(&self, version: &Version, whole: &Value, all: Set, part: &Value) -> Value {
+    /// Restores to `partial` the fields of `full` that this version's managers own. `all_paths` holds the paths of
+    /// `full`.
+    fn restore_owned(&self, version: &Version, full: &Value, all_paths: Set, partial: &Value) -> Value {
         let ty = version.root();
-        let mut unowned = missing(ty, all, part);
-        if version.api_version == self.versions.own.api_version {
-            unowned.remove(&with_fields(ty, self.applied));
+        let mut unowned = missing(ty, all_paths, partial);
+        if version.api_version == self.versions.request.api_version {
+            unowned.remove(&with_parent_fields(ty, self.applied));
         }
         for other in self.others {
             if self.versions.with_paths_of(other).api_version == version.api_version {
-                unowned.remove(&with_fields(ty, &other.fields.set()));
+                unowned.remove(&with_parent_fields(ty, &other.fields.set()));
             }
         }
         // The converter needs to identify the object.
-        unowned.remove(&with_fields(ty, &SYSTEM_FIELDS));
-        without(ty, whole, &unowned)
+        unowned.remove(&with_parent_fields(ty, &SYSTEM_FIELDS));
+        remove_fields(ty, full, &unowned)
     }
 }
 
 /// The paths of an object's fields, including their parents.
 fn paths(ty: Typed<'_>, object: &Value) -> Set {
-    with_fields(ty, &field_set(ty, object))
+    with_parent_fields(ty, &field_set(ty, object))
 }
 
-/// The paths in `some` that the object lacks.
-fn missing(ty: Typed<'_>, mut some: Set, object: &Value) -> Set {
-    some.remove(&paths(ty, object));
-    some
+/// The paths in `candidates` that the object lacks.
+fn missing(ty: Typed<'_>, mut candidates: Set, object: &Value) -> Set {
+    candidates.remove(&paths(ty, object));
+    candidates
 }

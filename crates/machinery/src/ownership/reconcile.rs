@@ -8,16 +8,16 @@ use super::typed::Typed;
 
 /// Whether a `FieldsV1` set has paths inside an atomic value.
 pub(super) fn is_outdated(ty: Typed<'_>, fields: &Value) -> bool {
-    fields.as_object().into_iter().flatten().any(|(step, below)| {
-        let child = || step.strip_prefix("f:").map_or_else(|| ty.item(), |name| ty.child(name));
-        below.as_object().is_some_and(|below| !below.is_empty())
-            && child().is_some_and(|child| child.is_atomic() || is_outdated(child, below))
+    fields.as_object().into_iter().flatten().any(|(key, subtree)| {
+        let child = || key.strip_prefix("f:").map_or_else(|| ty.item(), |name| ty.child(name));
+        subtree.as_object().is_some_and(|subtree| !subtree.is_empty())
+            && child().is_some_and(|child| child.is_atomic() || is_outdated(child, subtree))
     })
 }
 
 /// Truncates such paths at the atomic value.
 pub(super) fn reconcile(ty: Typed<'_>, set: &mut Set) {
-    set.children.retain(|element, below| {
+    set.children.retain(|element, subtree| {
         let child = match element {
             Element::Field(name) => ty.child(name),
             _ => ty.item(),
@@ -27,7 +27,7 @@ pub(super) fn reconcile(ty: Typed<'_>, set: &mut Set) {
             set.members.insert(element.clone());
             return false;
         }
-        reconcile(child, below);
+        reconcile(child, subtree);
         true
     });
 }

@@ -71,21 +71,21 @@ impl Set {
     }
 
     /// Adds an element, given whether it is a member and its children.
-    pub(super) fn put(&mut self, element: &Element, is_member: bool, below: Self) {
-        if !below.is_empty() {
-            self.children.insert(element.clone(), below);
+    pub(super) fn put(&mut self, element: &Element, is_member: bool, subtree: Self) {
+        if !subtree.is_empty() {
+            self.children.insert(element.clone(), subtree);
         }
         if is_member {
             self.members.insert(element.clone());
         }
     }
 
-    /// Whether it holds no path.
+    /// Whether the set has no paths.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty() && self.children.values().all(Self::is_empty)
     }
 
-    /// Adds the paths of another.
+    /// Adds the paths of `other`.
     pub fn add(&mut self, other: Self) {
         self.members.extend(other.members);
         for (element, set) in other.children {
@@ -93,15 +93,15 @@ impl Set {
         }
     }
 
-    /// Removes the paths of another.
+    /// Removes the paths of `other`.
     pub fn remove(&mut self, other: &Self) {
         for element in &other.members {
             self.members.remove(element);
         }
         for (element, set) in &other.children {
-            let Some(own) = self.children.get_mut(element) else { continue };
-            own.remove(set);
-            if own.is_empty() {
+            let Some(child) = self.children.get_mut(element) else { continue };
+            child.remove(set);
+            if child.is_empty() {
                 self.children.remove(element);
             }
         }
@@ -111,8 +111,8 @@ impl Set {
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let common = |(element, set): (&Element, &Self)| {
-            let both = set.intersection(other.children.get(element)?);
-            (!both.is_empty()).then(|| (element.clone(), both))
+            let shared = set.intersection(other.children.get(element)?);
+            (!shared.is_empty()).then(|| (element.clone(), shared))
         };
         Self {
             members: self.members.intersection(&other.members).cloned().collect(),
@@ -127,8 +127,9 @@ impl Set {
             if other.members.contains(element) {
                 return None;
             }
-            let left = other.children.get(element).map_or_else(|| set.clone(), |taken| set.without_trees(taken));
-            (!left.is_empty()).then(|| (element.clone(), left))
+            let remaining =
+                other.children.get(element).map_or_else(|| set.clone(), |excluded| set.without_trees(excluded));
+            (!remaining.is_empty()).then(|| (element.clone(), remaining))
         };
         Self {
             members: self.members.difference(&other.members).cloned().collect(),
@@ -138,10 +139,10 @@ impl Set {
 
     /// All paths in Kubernetes' notation, with members before children.
     pub fn paths(&self) -> Vec<String> {
-        let below = |(element, set): (&Element, &Self)| {
+        let child_paths = |(element, set): (&Element, &Self)| {
             set.paths().into_iter().map(|path| format!("{element}{path}")).collect::<Vec<_>>()
         };
-        self.members.iter().map(Element::to_string).chain(self.children.iter().flat_map(below)).collect()
+        self.members.iter().map(Element::to_string).chain(self.children.iter().flat_map(child_paths)).collect()
     }
 }
 

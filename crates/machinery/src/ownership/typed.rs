@@ -16,9 +16,9 @@ pub(super) struct Typed<'a> {
 
 /// How a value is owned.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Form<'a> {
-    /// As a whole.
-    Whole,
+pub(super) enum Granularity<'a> {
+    /// As a single atomic value.
+    Atomic,
     /// Field by field.
     Fields,
     /// Item by item.
@@ -29,7 +29,7 @@ pub(super) enum Form<'a> {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Items<'a> {
     /// The type of an item.
-    pub(super) of: Typed<'a>,
+    pub(super) item_type: Typed<'a>,
     kind: &'a ListKind,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Typed<'a> {
         Self { schema, ty, atomic: None }
     }
 
-    fn within(self, ty: TypeId, atomic: Option<bool>) -> Self {
+    fn with_type(self, ty: TypeId, atomic: Option<bool>) -> Self {
         Self { ty, atomic, ..self }
     }
 
@@ -48,32 +48,35 @@ impl<'a> Typed<'a> {
         self.schema.shape(self.ty)
     }
 
-    pub(super) fn form(self) -> Form<'a> {
+    pub(super) fn granularity(self) -> Granularity<'a> {
         match self.shape() {
-            Shape::List { kind: ListKind::Atomic, .. } => Form::Whole,
+            Shape::List { kind: ListKind::Atomic, .. } => Granularity::Atomic,
             Shape::Map { atomic, .. } | Shape::Object(Object { atomic, .. }) if self.atomic.unwrap_or(*atomic) => {
-                Form::Whole
+                Granularity::Atomic
             }
-            Shape::List { of, kind } => Form::Items(Items { of: self.within(*of, None), kind }),
-            Shape::Map { .. } | Shape::Object(_) | Shape::Free => Form::Fields,
-            _ => Form::Whole,
+            Shape::List { of, kind } => Granularity::Items(Items { item_type: self.with_type(*of, None), kind }),
+            Shape::Map { .. } | Shape::Object(_) | Shape::Free => Granularity::Fields,
+            _ => Granularity::Atomic,
         }
     }
 
     /// Whether it is an atomic list, map or object.
     pub(super) fn is_atomic(self) -> bool {
-        matches!((self.form(), self.shape()), (Form::Whole, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_)))
+        matches!(
+            (self.granularity(), self.shape()),
+            (Granularity::Atomic, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_))
+        )
     }
 
     /// The type of an object's field or a map's value.
     pub(super) fn child(self, name: &str) -> Option<Self> {
         match self.shape() {
             Shape::Object(object) => match object.field(name) {
-                Some(field) => Some(self.within(field.ty, field.atomic)),
-                None => object.rest.map(|ty| self.within(ty, None)),
+                Some(field) => Some(self.with_type(field.ty, field.atomic)),
+                None => object.rest.map(|ty| self.with_type(ty, None)),
             },
             Shape::Free => Some(self),
-            Shape::Map { of, .. } => Some(self.within(*of, None)),
+            Shape::Map { of, .. } => Some(self.with_type(*of, None)),
             _ => None,
         }
     }
@@ -81,7 +84,7 @@ impl<'a> Typed<'a> {
     /// The type of a list's items.
     pub(super) fn item(self) -> Option<Self> {
         match self.shape() {
-            Shape::List { of, .. } => Some(self.within(*of, None)),
+            Shape::List { of, .. } => Some(self.with_type(*of, None)),
             _ => None,
         }
     }
@@ -91,7 +94,7 @@ impl<'a> Typed<'a> {
         self.schema.field(self.ty, name).is_some()
     }
 
-    fn default(self, name: &str) -> Option<&'a Value> {
+    fn field_default(self, name: &str) -> Option<&'a Value> {
         self.schema.field(self.ty, name)?.default.as_deref()
     }
 }
@@ -102,7 +105,7 @@ impl Items<'_> {
     /// Returns an item's identity, or why it has none.
     pub(super) fn element(&self, item: &Value) -> Result<Element, String> {
         match self.kind {
-            ListKind::Map(keys) => self.keyed(item, keys),
+            ListKind::Map(keys) => self.key_element(item, keys),
             _ => match item {
                 Value::Object(_) => Err("associative list without keys has an element that's a map type".to_owned()),
                 Value::Array(_) => Err("not supported: associative list with lists as elements".to_owned()),
@@ -113,23 +116,23 @@ impl Items<'_> {
     }
 
     /// Whether [`Self::element`] succeeds.
-    pub(super) fn knows(&self, item: &Value) -> bool {
+    pub(super) fn has_identity(&self, item: &Value) -> bool {
         match (self.kind, item) {
             (ListKind::Map(keys), Value::Object(fields)) => {
-                keys.iter().any(|key| fields.contains_key(&**key) || self.of.default(key).is_some())
+                keys.iter().any(|key| fields.contains_key(&**key) || self.item_type.field_default(key).is_some())
             }
             (ListKind::Map(_), _) => false,
             (_, item) => !matches!(item, Value::Object(_) | Value::Array(_) | Value::Null),
         }
     }
 
-    fn keyed(&self, item: &Value, keys: &[Box<str>]) -> Result<Element, String> {
+    fn key_element(&self, item: &Value, keys: &[Box<str>]) -> Result<Element, String> {
         let fields = match item {
             Value::Object(fields) => fields,
             Value::Null => return Err("associative list with keys may not have a null element".to_owned()),
             _ => return Err("associative list with keys may not have non-map elements".to_owned()),
         };
-        let value = |key: &str| fields.get(key).or_else(|| self.of.default(key));
+        let value = |key: &str| fields.get(key).or_else(|| self.item_type.field_default(key));
         let mut pairs: Vec<(String, String)> =
             keys.iter().filter_map(|key| Some((key.to_string(), value(key)?.to_string()))).collect();
         if pairs.is_empty() {

@@ -1,7 +1,7 @@
 //! Managers that wrote different versions of a kind.
 //!
-//! A field's path may differ between versions, so field sets are never converted. The objects are converted instead, and a
-//! write is compared in each manager's version (structured-merge-diff, `merge.Updater`).
+//! A field's path may differ between versions, so field sets are never converted. The objects are converted instead,
+//! and a write is compared in each manager's version (structured-merge-diff, `merge.Updater`).
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -57,9 +57,9 @@ pub struct ConversionError(pub String);
 #[derive(Debug, Clone, Copy)]
 pub struct OneVersion;
 
-/// The versions of one write: its own, and those of the object's managers.
-pub(super) struct InUse<'a, V> {
-    pub(super) own: &'a Version,
+/// The versions of one write: that of the request, and those of the object's managers.
+pub(super) struct ActiveVersions<'a, V> {
+    pub(super) request: &'a Version,
     others: Vec<Version>,
     versions: &'a V,
 }
@@ -67,14 +67,14 @@ pub(super) struct InUse<'a, V> {
 /// A write's effect on the fields of one version.
 pub(super) struct Effect {
     /// The added or modified fields.
-    pub(super) taken: Set,
+    pub(super) changed: Set,
     /// The removed fields.
     pub(super) removed: Set,
 }
 
 /// A write's effect in each version in use.
 pub(super) struct Effects<'a> {
-    pub(super) own: Effect,
+    pub(super) request: Effect,
     others: Vec<(&'a str, Effect)>,
 }
 
@@ -92,9 +92,9 @@ impl Version {
 
     pub(super) fn effect(&self, old: &Value, new: &Value) -> Effect {
         let comparison = compare(self.root(), old, new, [&SYSTEM_FIELDS, &self.ignored]);
-        let mut taken = comparison.added;
-        taken.add(comparison.modified);
-        Effect { taken, removed: comparison.removed }
+        let mut changed = comparison.added;
+        changed.add(comparison.modified);
+        Effect { changed, removed: comparison.removed }
     }
 }
 
@@ -114,45 +114,46 @@ impl Versions for OneVersion {
     }
 }
 
-// === impl InUse ===
+// === impl ActiveVersions ===
 
-impl<'a, V: Versions> InUse<'a, V> {
-    /// Finds the version of each manager and reconciles its fields with it. Managers whose version is gone are dropped.
-    pub(super) fn reconcile(own: &'a Version, versions: &'a V, managers: &mut Vec<Manager>) -> Self {
-        let mut in_use = Self { own, others: Vec::new(), versions };
+impl<'a, V: Versions> ActiveVersions<'a, V> {
+    /// Finds the version of each manager and reconciles its fields with it. Managers whose version no longer exists are
+    /// dropped.
+    pub(super) fn reconcile(request_version: &'a Version, versions: &'a V, managers: &mut Vec<Manager>) -> Self {
+        let mut active = Self { request: request_version, others: Vec::new(), versions };
         managers.retain_mut(|manager| {
-            if in_use.of(manager).is_none() {
-                in_use.others.extend(versions.find(&manager.api_version));
+            if active.version_of(manager).is_none() {
+                active.others.extend(versions.find(&manager.api_version));
             }
-            let Some(version) = in_use.of(manager) else { return false };
+            let Some(version) = active.version_of(manager) else { return false };
             if version.evolves {
                 manager.fields.reconcile(version.root());
             }
             true
         });
-        in_use
+        active
     }
 
     fn all(&self) -> impl Iterator<Item = &Version> {
-        std::iter::once(self.own).chain(&self.others)
+        std::iter::once(self.request).chain(&self.others)
     }
 
-    fn of(&self, manager: &Manager) -> Option<&Version> {
+    fn version_of(&self, manager: &Manager) -> Option<&Version> {
         self.all().find(|version| version.api_version == manager.api_version)
     }
 
-    /// Returns a version with the manager's paths, preferring the write's own.
+    /// Returns a version with the manager's paths, preferring the request's version.
     pub(super) fn with_paths_of(&self, manager: &Manager) -> &Version {
-        self.of(manager).filter(|_| !self.versions.share_paths()).unwrap_or(self.own)
+        self.version_of(manager).filter(|_| !self.versions.share_paths()).unwrap_or(self.request)
     }
 
     /// The versions whose paths may differ from those of this one.
-    pub(super) fn unlike(&self, version: &Version) -> Vec<&Version> {
-        self.all().filter(|other| !self.are_alike(version, other)).collect()
+    pub(super) fn with_different_paths(&self, version: &Version) -> Vec<&Version> {
+        self.all().filter(|other| !self.have_same_paths(version, other)).collect()
     }
 
-    fn are_alike(&self, one: &Version, other: &Version) -> bool {
-        one.api_version == other.api_version || self.versions.share_paths()
+    fn have_same_paths(&self, a: &Version, b: &Version) -> bool {
+        a.api_version == b.api_version || self.versions.share_paths()
     }
 
     /// Converts an object to the paths of another version.
@@ -162,7 +163,7 @@ impl<'a, V: Versions> InUse<'a, V> {
         from: &Version,
         to: &Version,
     ) -> Result<Cow<'v, Value>, ConversionError> {
-        if self.are_alike(from, to) {
+        if self.have_same_paths(from, to) {
             return Ok(object);
         }
         // Boxed, to keep the future small for the many writes that convert nothing.
@@ -176,12 +177,12 @@ impl<'a, V: Versions> InUse<'a, V> {
             let old = if meta::uid(old).is_empty() {
                 Cow::Owned(version.empty())
             } else {
-                self.convert(Cow::Borrowed(old), self.own, version).await?
+                self.convert(Cow::Borrowed(old), self.request, version).await?
             };
-            let new = self.convert(Cow::Borrowed(new), self.own, version).await?;
+            let new = self.convert(Cow::Borrowed(new), self.request, version).await?;
             others.push((version.api_version.as_str(), version.effect(&old, &new)));
         }
-        Ok(Effects { own: self.own.effect(old, new), others })
+        Ok(Effects { request: self.request.effect(old, new), others })
     }
 }
 
@@ -189,8 +190,8 @@ impl<'a, V: Versions> InUse<'a, V> {
 
 impl Effects<'_> {
     /// The effect in a manager's version.
-    pub(super) fn on(&self, manager: &Manager) -> &Effect {
+    pub(super) fn for_manager(&self, manager: &Manager) -> &Effect {
         let other = self.others.iter().find(|(api_version, _)| *api_version == manager.api_version);
-        other.map_or(&self.own, |(_, effect)| effect)
+        other.map_or(&self.request, |(_, effect)| effect)
     }
 }

@@ -3,20 +3,20 @@
 use serde_json::Value;
 
 use crate::Error;
-use crate::codec::KEPT_DEPTH;
+use crate::codec::MAX_RETAINED_DEPTH;
 use crate::codec::json::kind_of;
 use crate::go::quote;
 
 /// The maximum number of operations in a patch.
 const MAX_OPERATIONS: usize = 10_000;
 /// The maximum number of bytes that a patch's `copy` operations may copy in total.
-const MAX_COPIED: usize = 3 << 20;
+const MAX_COPIED_BYTES: usize = 3 << 20;
 
 /// The suffix of errors about a missing value.
 const MISSING: &str = "missing value";
 
 /// How many times an object's depth may be measured during a patch.
-const MAX_MEASURED: usize = 100;
+const MAX_DEPTH_MEASUREMENTS: usize = 100;
 
 /// A parsed JSON patch.
 #[derive(Debug, Clone, PartialEq)]
@@ -39,24 +39,28 @@ struct Operation {
 impl Patch {
     /// Parses a patch.
     pub fn decode(patch: &Value) -> Result<Self, Error> {
-        let refused = |what: String| Error::PatchForm(format!("error decoding patch: json: cannot unmarshal {what}"));
+        let decode_error =
+            |detail: String| Error::PatchForm(format!("error decoding patch: json: cannot unmarshal {detail}"));
         let list = match patch {
             Value::Array(list) => list.as_slice(),
             Value::Null => &[],
-            other => return Err(refused(format!("{} into Go value of type []handlers.jsonPatchOp", kind_of(other)))),
+            other => {
+                return Err(decode_error(format!("{} into Go value of type []handlers.jsonPatchOp", kind_of(other))));
+            }
         };
         let mut operations = Vec::with_capacity(list.len().min(MAX_OPERATIONS));
-        let mut complaints = Vec::new();
+        let mut violations = Vec::new();
         for (i, item) in list.iter().enumerate() {
             let Value::Object(map) = item else {
-                return Err(refused(format!("{} into Go value of type handlers.jsonPatchOp", kind_of(item))));
+                return Err(decode_error(format!("{} into Go value of type handlers.jsonPatchOp", kind_of(item))));
             };
             let text = |name: &str| match map.get(name) {
                 None | Some(Value::Null) => Ok(None),
                 Some(Value::String(text)) => Ok(Some(text.clone())),
-                Some(other) => {
-                    Err(refused(format!("{} into Go struct field jsonPatchOp.{name} of type string", kind_of(other))))
-                }
+                Some(other) => Err(decode_error(format!(
+                    "{} into Go struct field jsonPatchOp.{name} of type string",
+                    kind_of(other)
+                ))),
             };
             let (op, path, from) = (text("op")?, text("path")?, text("from")?);
             // For an oversized patch, only the structure is checked.
@@ -65,7 +69,7 @@ impl Patch {
             }
             operations.push(Operation { op, path, from, value: map.get("value").cloned() });
             let unknown = map.keys().filter(|key| !matches!(key.as_str(), "op" | "path" | "from" | "value"));
-            complaints.extend(unknown.map(|key| format!("json patch unknown field \"[{i}].{key}\"")));
+            violations.extend(unknown.map(|key| format!("json patch unknown field \"[{i}].{key}\"")));
         }
         if list.len() > MAX_OPERATIONS {
             return Err(Error::PatchTooLarge(format!(
@@ -73,7 +77,7 @@ impl Patch {
                 list.len()
             )));
         }
-        Ok(Self { operations, complaints })
+        Ok(Self { operations, complaints: violations })
     }
 
     /// Applies all operations to a copy of the object.
@@ -82,7 +86,7 @@ impl Patch {
         let mut copied = 0;
         let mut depth = Depth::of(&object);
         for operation in &self.operations {
-            depth.admit(operation, &object).map_err(Error::PatchApply)?;
+            depth.check(operation, &object).map_err(Error::PatchApply)?;
             operation.apply(&mut object, &mut copied)?;
         }
         Ok(object)
@@ -101,27 +105,27 @@ impl Operation {
 
     fn test(&self, object: &mut Value) -> Result<(), Error> {
         let path = self.path("test").map_err(Error::PatchApply)?;
-        let holds = match path {
+        let matches = match path {
             "" => self.value() == *object,
             path => {
                 let missing = || format!("test operation does not apply: is missing path: {path}: {MISSING}");
-                let place = Location::find(object, path).ok_or_else(missing).map_err(Error::PatchApply)?;
-                let test_error = |why| Error::PatchApply(format!("error in test for path: '{path}': {why}"));
-                *place.get().map_err(test_error)? == self.value()
+                let location = Location::find(object, path).ok_or_else(missing).map_err(Error::PatchApply)?;
+                let test_error = |error| Error::PatchApply(format!("error in test for path: '{path}': {error}"));
+                *location.get().map_err(test_error)? == self.value()
             }
         };
-        if holds { Ok(()) } else { Err(Error::PatchTest(format!("testing value {path} failed: test failed"))) }
+        if matches { Ok(()) } else { Err(Error::PatchTest(format!("testing value {path} failed: test failed"))) }
     }
 
     fn change(&self, op: &str, object: &mut Value, copied: &mut usize) -> Result<(), String> {
         let missing =
-            |what: &str, path: &str| format!("{op} operation does not apply: doc is missing {what}: {path}: {MISSING}");
+            |kind: &str, path: &str| format!("{op} operation does not apply: doc is missing {kind}: {path}: {MISSING}");
         match op {
             "add" | "remove" => {
                 let path = self.path(op)?;
-                let place = Location::find(object, path).ok_or_else(|| missing("path", &format!("\"{path}\"")))?;
-                let done = if op == "add" { place.add(self.value()) } else { place.remove().map(drop) };
-                done.map_err(|why| format!("error in {op} for path: '{path}': {why}"))
+                let location = Location::find(object, path).ok_or_else(|| missing("path", &format!("\"{path}\"")))?;
+                let result = if op == "add" { location.add(self.value()) } else { location.remove().map(drop) };
+                result.map_err(|error| format!("error in {op} for path: '{path}': {error}"))
             }
             "replace" => match (self.path(op)?, self.value()) {
                 ("", value @ (Value::Object(_) | Value::Array(_))) => {
@@ -130,45 +134,46 @@ impl Operation {
                 }
                 ("", _) => Err("replace operation value must be object or array".to_owned()),
                 (path, value) => {
-                    let place = Location::find(object, path).ok_or_else(|| missing("path", path))?;
-                    place.replace(value).map_err(|_| missing("key", path))
+                    let location = Location::find(object, path).ok_or_else(|| missing("path", path))?;
+                    location.replace(value).map_err(|_| missing("key", path))
                 }
             },
             "move" => {
                 let from = self.from(op)?;
-                let place = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
-                let step = place.step.clone();
-                let moved = place.remove().map_err(|why| format!("error in move for path: '{step}': {why}"))?;
+                let location = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
+                let token = location.token.clone();
+                let moved = location.remove().map_err(|error| format!("error in move for path: '{token}': {error}"))?;
                 let path = self.path(op)?;
-                let place = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
-                place.add(moved).map_err(|why| format!("error in move for path: '{path}': {why}"))
+                let location = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
+                location.add(moved).map_err(|error| format!("error in move for path: '{path}': {error}"))
             }
             "copy" => {
                 let from = self.from(op)?;
-                let place = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
-                let copy = place.get().map_err(|why| format!("error in copy for from: '{from}': {why}"))?.clone();
+                let location = Location::find(object, from).ok_or_else(|| missing("from path", from))?;
+                let copy =
+                    location.get().map_err(|error| format!("error in copy for from: '{from}': {error}"))?.clone();
                 let path = self.path(op)?;
-                let place = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
+                let location = Location::find(object, path).ok_or_else(|| missing("destination path", path))?;
                 *copied += copy.to_string().len();
-                if *copied > MAX_COPIED {
+                if *copied > MAX_COPIED_BYTES {
                     return Err(format!(
-                        "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {MAX_COPIED}"
+                        "Unable to complete the copy, the accumulated size increase of copy is {copied}, exceeding the limit {MAX_COPIED_BYTES}"
                     ));
                 }
-                place.add(copy).map_err(|why| format!("error while adding value during copy: {why}"))
+                location.add(copy).map_err(|error| format!("error while adding value during copy: {error}"))
             }
             other => Err(format!("Unexpected kind: {other}")),
         }
     }
 
     fn path(&self, op: &str) -> Result<&str, String> {
-        let why = if matches!(op, "add" | "remove" | "copy") { "" } else { "operation missing path field: " };
-        self.path.as_deref().ok_or_else(|| format!("{op} operation failed to decode path: {why}{MISSING}"))
+        let prefix = if matches!(op, "add" | "remove" | "copy") { "" } else { "operation missing path field: " };
+        self.path.as_deref().ok_or_else(|| format!("{op} operation failed to decode path: {prefix}{MISSING}"))
     }
 
     fn from(&self, op: &str) -> Result<&str, String> {
-        let why = "operation, missing from field";
-        self.from.as_deref().ok_or_else(|| format!("{op} operation failed to decode from: {why}: {MISSING}"))
+        let detail = "operation, missing from field";
+        self.from.as_deref().ok_or_else(|| format!("{op} operation failed to decode from: {detail}: {MISSING}"))
     }
 
     fn value(&self) -> Value {
@@ -178,31 +183,31 @@ impl Operation {
 
 /// An upper bound on the patched object's depth. Operations could otherwise make it too deep to traverse.
 struct Depth {
-    most: usize,
-    measured: usize,
+    bound: usize,
+    measurements: usize,
 }
 
 // === impl Depth ===
 
 impl Depth {
     fn of(object: &Value) -> Self {
-        Self { most: depth(object), measured: 1 }
+        Self { bound: depth(object), measurements: 1 }
     }
 
     /// Rejects an operation that would make the object too deep.
-    fn admit(&mut self, operation: &Operation, object: &Value) -> Result<(), String> {
-        let steps = |path: &Option<String>| path.as_deref().unwrap_or_default().matches('/').count();
-        let reach = |most: usize| match operation.op.as_deref() {
-            Some("add" | "replace") => steps(&operation.path) + operation.value.as_ref().map_or(0, depth),
-            Some("move" | "copy") => steps(&operation.path) + most.saturating_sub(steps(&operation.from)),
+    fn check(&mut self, operation: &Operation, object: &Value) -> Result<(), String> {
+        let segments = |path: &Option<String>| path.as_deref().unwrap_or_default().matches('/').count();
+        let depth_after = |bound: usize| match operation.op.as_deref() {
+            Some("add" | "replace") => segments(&operation.path) + operation.value.as_ref().map_or(0, depth),
+            Some("move" | "copy") => segments(&operation.path) + bound.saturating_sub(segments(&operation.from)),
             _ => 0,
         };
-        if reach(self.most) > KEPT_DEPTH && self.measured < MAX_MEASURED {
+        if depth_after(self.bound) > MAX_RETAINED_DEPTH && self.measurements < MAX_DEPTH_MEASUREMENTS {
             // Moves make the bound an overestimate, so measure again.
-            (self.most, self.measured) = (depth(object), self.measured + 1);
+            (self.bound, self.measurements) = (depth(object), self.measurements + 1);
         }
-        self.most = self.most.max(reach(self.most));
-        if self.most > KEPT_DEPTH { Err("exceeded max depth".to_owned()) } else { Ok(()) }
+        self.bound = self.bound.max(depth_after(self.bound));
+        if self.bound > MAX_RETAINED_DEPTH { Err("exceeded max depth".to_owned()) } else { Ok(()) }
     }
 }
 
@@ -218,9 +223,9 @@ fn depth(value: &Value) -> usize {
 /// The target of a path.
 struct Location<'a> {
     /// A list or a map.
-    holder: &'a mut Value,
+    parent: &'a mut Value,
     /// The index or the key in it.
-    step: String,
+    token: String,
 }
 
 // === impl Location ===
@@ -228,72 +233,72 @@ struct Location<'a> {
 impl<'a> Location<'a> {
     /// Returns `None` if the parent of `path` does not exist.
     fn find(object: &'a mut Value, path: &str) -> Option<Self> {
-        let (above, last) = path.rsplit_once('/')?;
-        let mut holder = object;
-        for step in above.split('/').skip(1) {
-            let step = unescape(step);
-            holder = match holder {
-                Value::Object(map) => map.get_mut(&step)?,
-                Value::Array(list) => index(list.len(), &step).ok().and_then(|at| list.get_mut(at))?,
+        let (parent_path, last) = path.rsplit_once('/')?;
+        let mut parent = object;
+        for token in parent_path.split('/').skip(1) {
+            let token = unescape(token);
+            parent = match parent {
+                Value::Object(map) => map.get_mut(&token)?,
+                Value::Array(list) => index(list.len(), &token).ok().and_then(|at| list.get_mut(at))?,
                 _ => return None,
             };
         }
-        (holder.is_object() || holder.is_array()).then(|| Self { holder, step: unescape(last) })
+        (parent.is_object() || parent.is_array()).then(|| Self { parent, token: unescape(last) })
     }
 
     fn add(self, value: Value) -> Result<(), String> {
-        match self.holder {
-            Value::Array(list) if self.step == "-" => list.push(value),
+        match self.parent {
+            Value::Array(list) if self.token == "-" => list.push(value),
             Value::Array(list) => {
-                let step = &self.step;
-                let improper = |why| format!("value was not a proper array index: '{step}': {why}");
-                number(step).map_err(improper)?;
-                list.insert(index(list.len() + 1, step)?, value);
+                let token = &self.token;
+                let invalid_index = |error| format!("value was not a proper array index: '{token}': {error}");
+                number(token).map_err(invalid_index)?;
+                list.insert(index(list.len() + 1, token)?, value);
             }
-            other => other[self.step] = value,
+            other => other[self.token] = value,
         }
         Ok(())
     }
 
     /// A missing map key reads as null.
     fn get(&self) -> Result<&Value, String> {
-        match &*self.holder {
-            Value::Array(list) => Ok(&list[index(list.len(), &self.step)?]),
-            other => Ok(&other[&self.step]),
+        match &*self.parent {
+            Value::Array(list) => Ok(&list[index(list.len(), &self.token)?]),
+            other => Ok(&other[&self.token]),
         }
     }
 
     /// A missing map key is created.
     fn replace(self, value: Value) -> Result<(), String> {
-        match self.holder {
+        match self.parent {
             Value::Array(list) => {
-                let at = index(list.len(), &self.step)?;
+                let at = index(list.len(), &self.token)?;
                 list[at] = value;
             }
-            other => other[self.step] = value,
+            other => other[self.token] = value,
         }
         Ok(())
     }
 
     fn remove(self) -> Result<Value, String> {
-        let step = &self.step;
-        match self.holder {
-            Value::Array(list) => Ok(list.remove(index(list.len(), step)?)),
+        let token = &self.token;
+        match self.parent {
+            Value::Array(list) => Ok(list.remove(index(list.len(), token)?)),
             Value::Object(map) => {
-                map.remove(step).ok_or_else(|| format!("Unable to remove nonexistent key: {step}: {MISSING}"))
+                map.remove(token).ok_or_else(|| format!("Unable to remove nonexistent key: {token}: {MISSING}"))
             }
             _ => Err(MISSING.to_owned()),
         }
     }
 }
 
-fn number(step: &str) -> Result<i64, String> {
-    step.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", quote(step)))
+fn number(token: &str) -> Result<i64, String> {
+    token.parse().map_err(|_| format!("strconv.Atoi: parsing {}: invalid syntax", quote(token)))
 }
 
 /// An index below `length`; negative ones count from the end.
-fn index(length: usize, step: &str) -> Result<usize, String> {
-    let number = number(step)?;
+fn index(length: usize, token: &str) -> Result<usize, String> {
+    let number = number(token)?;
     let at = if number < 0 { number + length as i64 } else { number };
     usize::try_from(at)
         .ok()
@@ -302,8 +307,8 @@ fn index(length: usize, step: &str) -> Result<usize, String> {
 }
 
 /// Unescapes a JSON pointer token.
-pub fn unescape(step: &str) -> String {
-    step.replace("~1", "/").replace("~0", "~")
+pub fn unescape(token: &str) -> String {
+    token.replace("~1", "/").replace("~0", "~")
 }
 
 #[cfg(test)]
@@ -357,7 +362,7 @@ mod tests {
     #[test]
     fn a_failing_operation_rejects_the_whole_patch() {
         // The messages are those of Kubernetes' patch library.
-        for (patch, why) in [
+        for (patch, expected) in [
             (json!({"op": "frob", "path": "/x"}), "Unexpected kind: frob"),
             (
                 json!({"op": "remove", "path": "/none"}),
@@ -385,8 +390,8 @@ mod tests {
                 "copy operation does not apply: doc is missing from path: /p/x: missing value",
             ),
         ] {
-            let refused = patched(json!({"list": [1], "p": false}), json!([patch]));
-            assert_eq!(refused, Err(Error::PatchApply(why.to_owned())), "{patch}");
+            let result = patched(json!({"list": [1], "p": false}), json!([patch]));
+            assert_eq!(result, Err(Error::PatchApply(expected.to_owned())), "{patch}");
         }
         let tested = patched(json!({"p": false}), json!([{"op": "test", "path": "/p", "value": true}]));
         assert_eq!(tested, Err(Error::PatchTest("testing value /p failed: test failed".to_owned())));
@@ -398,11 +403,11 @@ mod tests {
 
     #[test]
     fn nesting_depth_is_bounded() {
-        let lists = |depth: usize| (0..depth).fold(json!(0), |inner, _| json!([inner]));
+        let nested_lists = |depth: usize| (0..depth).fold(json!(0), |inner, _| json!([inner]));
         let deeper = |from: &str, depth: usize| format!("{from}{}", "/0".repeat(depth));
         // Each of 100 values is nested at the bottom of the previous one.
         let adds: Vec<Value> =
-            (0..100).map(|n| json!({"op": "add", "path": deeper("/x", n * 999), "value": lists(999)})).collect();
+            (0..100).map(|n| json!({"op": "add", "path": deeper("/x", n * 999), "value": nested_lists(999)})).collect();
         assert!(matches!(patched(json!({}), json!(adds)), Err(Error::PatchApply(_))));
         let copies: Vec<Value> = (0..5000).map(|_| json!({"op": "copy", "from": "/a", "path": "/a/a"})).collect();
         assert!(matches!(patched(json!({"a": {}}), json!(copies)), Err(Error::PatchApply(_))));

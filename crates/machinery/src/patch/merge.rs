@@ -52,7 +52,7 @@ fn merge(object: &mut Value, patch: &Map<String, Value>) {
             (_, Value::Null) => {
                 map.remove(key);
             }
-            (Some(own @ Value::Object(_)), Value::Object(patch)) => merge(own, patch),
+            (Some(existing @ Value::Object(_)), Value::Object(patch)) => merge(existing, patch),
             (_, value) => {
                 map.insert(key.clone(), without_nulls(value));
             }
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_patch_is_a_map() {
+    fn patch_must_be_a_map() {
         assert_eq!(apply(&json!({}), &Value::Null).unwrap_err().to_string(), "Invalid JSON Patch");
         assert_eq!(
             apply(&json!({}), &json!([])).unwrap_err().to_string(),
@@ -111,7 +111,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_diff_leads_from_old_to_new(old in tree(), new in tree()) {
+        fn applying_a_diff_yields_the_new_value(old in tree(), new in tree()) {
             prop_assert_eq!(apply(&old, &diff(&old, &new)).unwrap(), new);
         }
     }

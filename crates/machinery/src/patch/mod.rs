@@ -13,9 +13,9 @@ use crate::status::{Details, Status};
 /// The response to a rejected patch.
 pub fn status(error: &Error) -> Status {
     match error {
-        Error::PatchForm(why) | Error::Json(why) => Status::bad_request(why.clone()),
+        Error::PatchForm(message) | Error::Json(message) => Status::bad_request(message.clone()),
         Error::PatchApply(_) | Error::PatchTest(_) => Status::unprocessable(Details::default()),
-        Error::PatchTooLarge(why) => Status::request_entity_too_large(why),
+        Error::PatchTooLarge(message) => Status::request_entity_too_large(message),
         // Kubernetes returns these errors unclassified.
         other => Status::failure(500, crate::status::Reason::Unknown, other.to_string()),
     }

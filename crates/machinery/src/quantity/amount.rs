@@ -34,7 +34,7 @@ impl Amount {
         }
     }
 
-    pub(super) fn big(&self) -> (BigInt, i32) {
+    pub(super) fn to_big(&self) -> (BigInt, i32) {
         match self {
             Self::Small { value, scale } => (BigInt::from(*value), *scale),
             Self::Big { value, scale } => (value.clone(), *scale),
@@ -56,14 +56,14 @@ impl Amount {
             let small = match (a, b) {
                 (_, 0) => return self.clone(),
                 (0, _) => return other.clone(),
-                _ if s >= t => raise(*a, s - t).and_then(|a| a.checked_add(*b)).map(|value| (value, *t)),
-                _ => raise(*b, t - s).and_then(|b| a.checked_add(b)).map(|value| (value, *s)),
+                _ if s >= t => scale_up(*a, s - t).and_then(|a| a.checked_add(*b)).map(|value| (value, *t)),
+                _ => scale_up(*b, t - s).and_then(|b| a.checked_add(b)).map(|value| (value, *s)),
             };
             if let Some((value, scale)) = small {
                 return Self::Small { value, scale };
             }
         }
-        let ((a, s), (b, t)) = (self.big(), other.big());
+        let ((a, s), (b, t)) = (self.to_big(), other.to_big());
         let scale = s.min(t);
         Self::Big { value: a * power_of_ten(s - scale) + b * power_of_ten(t - scale), scale }
     }
@@ -73,7 +73,7 @@ impl Amount {
         if signs != Ordering::Equal || self.sign() == Ordering::Equal {
             return signs;
         }
-        let ((a, s), (b, t)) = (self.big(), other.big());
+        let ((a, s), (b, t)) = (self.to_big(), other.to_big());
         let magnitude =
             |value: &BigInt, scale: i32| value.to_string().trim_start_matches('-').len() as i64 + i64::from(scale);
         if i64::from(s).abs_diff(i64::from(t)) as i64 > 40 {
@@ -89,25 +89,25 @@ impl Amount {
     /// The number of units of `10^scale`, rounded away from zero.
     pub(super) fn scaled(&self, scale: i32) -> i64 {
         match self {
-            Self::Small { value, scale: own } if *own < scale => lower(*value, scale - own).0,
-            Self::Small { value, scale: own } => raise_wrapping(*value, own - scale),
-            Self::Big { value, scale: own } => big_scaled(value, i64::from(scale) - i64::from(*own)),
+            Self::Small { value, scale: current } if *current < scale => scale_down(*value, scale - current).0,
+            Self::Small { value, scale: current } => scale_up_wrapping(*value, current - scale),
+            Self::Big { value, scale: current } => big_scaled(value, i64::from(scale) - i64::from(*current)),
         }
     }
 
     /// Rounds away from zero to a multiple of `10^scale`. Also returns whether the result is exact.
     pub(super) fn rounded_up(&self, scale: i32) -> (Self, bool) {
         match self {
-            Self::Small { scale: own, .. } if *own >= scale => (self.clone(), true),
-            Self::Small { value, scale: own } => {
-                let (value, exact) = lower(*value, scale - own);
+            Self::Small { scale: current, .. } if *current >= scale => (self.clone(), true),
+            Self::Small { value, scale: current } => {
+                let (value, exact) = scale_down(*value, scale - current);
                 (Self::Small { value, scale }, exact)
             }
-            Self::Big { value, scale: own } if *own >= scale => {
-                (Self::Big { value: value * power_of_ten(own - scale), scale }, true)
+            Self::Big { value, scale: current } if *current >= scale => {
+                (Self::Big { value: value * power_of_ten(current - scale), scale }, true)
             }
-            Self::Big { value, scale: own } => {
-                let divisor = power_of_ten(scale - own);
+            Self::Big { value, scale: current } => {
+                let divisor = power_of_ten(scale - current);
                 let (mut quotient, remainder) = (value / &divisor, value % &divisor);
                 let exact = remainder.sign() == Sign::NoSign;
                 if !exact {
@@ -120,50 +120,52 @@ impl Amount {
 
     /// The digits, and the power of ten (a multiple of three) that follows them.
     pub(super) fn canonical_decimal(&self) -> (String, i32) {
-        let (value, scale) = self.big();
+        let (value, scale) = self.to_big();
         let digits = value.to_string();
         let zeros = if self.sign() == Ordering::Equal { 0 } else { digits.len() - digits.trim_end_matches('0').len() };
         let exponent = i64::from(scale) + zeros as i64;
         let padding = exponent.rem_euclid(3);
-        let kept = &digits[..digits.len() - zeros];
-        (format!("{kept}{}", "0".repeat(padding as usize)), (exponent - padding) as i32)
+        let significant = &digits[..digits.len() - zeros];
+        (format!("{significant}{}", "0".repeat(padding as usize)), (exponent - padding) as i32)
     }
 
-    /// The digits, and the power of 1024 that follows them; the amount must be whole.
+    /// The digits, and the power of 1024 that follows them; the amount must be an integer.
     pub(super) fn canonical_binary(&self) -> (String, i32) {
-        let (mut value, scale) = self.big();
+        let (mut value, scale) = self.to_big();
         if scale >= 0 {
             value *= power_of_ten(scale);
         } else {
             value /= power_of_ten(-scale);
         }
-        let mut times = 0;
+        let mut exponent = 0;
         while value.sign() != Sign::NoSign && (&value % 1024u32).sign() == Sign::NoSign {
             value /= 1024u32;
-            times += 1;
+            exponent += 1;
         }
-        (value.to_string(), times)
+        (value.to_string(), exponent)
     }
 
     /// An approximation as a float.
     pub(super) fn approximate(&self) -> f64 {
-        let (value, scale) = self.big();
+        let (value, scale) = self.to_big();
         value.to_string().parse::<f64>().unwrap_or_default() * 10f64.powi(scale)
     }
 }
 
-/// `value ÷ 10^by`, rounded up, in 64 bits. It wraps on overflow, as in Kubernetes.
-fn big_scaled(value: &BigInt, by: i64) -> i64 {
+/// `value ÷ 10^exponent`, rounded up, in 64 bits. It wraps on overflow, as in Kubernetes.
+fn big_scaled(value: &BigInt, exponent: i64) -> i64 {
     let low = wrapped(value);
-    if by <= 0 {
+    if exponent <= 0 {
         // Go converts a power of ten that overflows to the minimum integer.
-        return low.wrapping_mul(u32::try_from(-by).ok().and_then(|by| 10i64.checked_pow(by)).unwrap_or(i64::MIN));
+        return low.wrapping_mul(
+            u32::try_from(-exponent).ok().and_then(|exponent| 10i64.checked_pow(exponent)).unwrap_or(i64::MIN),
+        );
     }
-    let (quotient, exact) = if by < 19 && *value < BigInt::from(i64::MAX) {
-        let divisor = 10i64.pow(by as u32);
+    let (quotient, exact) = if exponent < 19 && *value < BigInt::from(i64::MAX) {
+        let divisor = 10i64.pow(exponent as u32);
         (low / divisor, low % divisor == 0)
     } else {
-        let divisor = power_of_ten(by.min(MAX_RESCALE) as i32);
+        let divisor = power_of_ten(exponent.min(MAX_RESCALE) as i32);
         let (mut quotient, remainder) = (value / &divisor, value % &divisor);
         if remainder.sign() == Sign::Minus {
             quotient -= 1;
@@ -173,25 +175,25 @@ fn big_scaled(value: &BigInt, by: i64) -> i64 {
     if exact { quotient } else { quotient.wrapping_add(1) }
 }
 
-/// `value × 10^by`, if it fits.
-fn raise(value: i64, by: i32) -> Option<i64> {
+/// `value × 10^exponent`, if it fits.
+fn scale_up(value: i64, exponent: i32) -> Option<i64> {
     if value == 0 {
         return Some(0);
     }
-    10i64.checked_pow(by.try_into().ok()?)?.checked_mul(value)
+    10i64.checked_pow(exponent.try_into().ok()?)?.checked_mul(value)
 }
 
-/// `value × 10^by` in 64 bits. On overflow it wraps for the common powers, and is zero for the others.
-fn raise_wrapping(value: i64, by: i32) -> i64 {
-    match by {
-        1 | 2 | 3 | 6 | 9 => value.wrapping_mul(10i64.pow(by.unsigned_abs())),
-        _ => raise(value, by).unwrap_or_default(),
+/// `value × 10^exponent` in 64 bits. On overflow it wraps for the common powers, and is zero for the others.
+fn scale_up_wrapping(value: i64, exponent: i32) -> i64 {
+    match exponent {
+        1 | 2 | 3 | 6 | 9 => value.wrapping_mul(10i64.pow(exponent.unsigned_abs())),
+        _ => scale_up(value, exponent).unwrap_or_default(),
     }
 }
 
-/// `value ÷ 10^by` away from zero, and whether it is exact.
-fn lower(value: i64, by: i32) -> (i64, bool) {
-    match 10i64.checked_pow(by.unsigned_abs()) {
+/// `value ÷ 10^exponent` away from zero, and whether it is exact.
+fn scale_down(value: i64, exponent: i32) -> (i64, bool) {
+    match 10i64.checked_pow(exponent.unsigned_abs()) {
         None => (value.signum(), value == 0),
         Some(divisor) => {
             let (quotient, remainder) = (value / divisor, value % divisor);

@@ -54,12 +54,12 @@ impl Quantity {
         Self::from_value(0, Format::DecimalSi)
     }
 
-    /// A whole number.
+    /// Creates a quantity from an integer.
     pub fn from_value(value: i64, format: Format) -> Self {
         Self { amount: Amount::Small { value, scale: 0 }, format, text: None }
     }
 
-    /// A number of thousandths.
+    /// Creates a quantity from a number of thousandths.
     pub fn from_milli(value: i64, format: Format) -> Self {
         Self { amount: Amount::Small { value, scale: -3 }, format, text: None }
     }
@@ -69,7 +69,7 @@ impl Quantity {
         self.format
     }
 
-    /// The whole number, rounded up.
+    /// The value as an integer, rounded up.
     pub fn value(&self) -> i64 {
         self.amount.scaled(0)
     }
@@ -117,29 +117,29 @@ impl Quantity {
             return "0".to_owned();
         }
         if self.format == Format::BinarySi
-            && !self.is_small()
-            && let (whole, true) = self.amount.rounded_up(0)
+            && !self.is_below_1024()
+            && let (rounded, true) = self.amount.rounded_up(0)
         {
-            let (digits, exponent) = whole.canonical_binary();
-            return format!("{digits}{}", name_of(&BINARY_SUFFIXES, exponent * 10));
+            let (digits, exponent) = rounded.canonical_binary();
+            return format!("{digits}{}", suffix_for(&BINARY_SUFFIXES, exponent * 10));
         }
         let (digits, exponent) = self.amount.canonical_decimal();
         match self.format {
             Format::DecimalExponent if exponent == 0 => digits,
             Format::DecimalExponent => format!("{digits}e{exponent}"),
-            _ => format!("{digits}{}", name_of(&DECIMAL_SUFFIXES, exponent)),
+            _ => format!("{digits}{}", suffix_for(&DECIMAL_SUFFIXES, exponent)),
         }
     }
 
     /// Whether its magnitude is below the smallest binary suffix.
-    fn is_small(&self) -> bool {
+    fn is_below_1024(&self) -> bool {
         let bound = |value| Amount::Small { value, scale: 0 };
         self.amount.compare(&bound(-1024)).is_gt() && self.amount.compare(&bound(1024)).is_lt()
     }
 }
 
-fn name_of(suffixes: &[(&'static str, i32)], exponent: i32) -> &'static str {
-    suffixes.iter().find(|(_, own)| *own == exponent).map_or("", |(name, _)| name)
+fn suffix_for(suffixes: &[(&'static str, i32)], exponent: i32) -> &'static str {
+    suffixes.iter().find(|(_, candidate)| *candidate == exponent).map_or("", |(name, _)| name)
 }
 
 impl Default for Quantity {
@@ -193,8 +193,8 @@ impl Serialize for Quantity {
 
 impl<'de> Deserialize<'de> for Quantity {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        struct Text;
-        impl Visitor<'_> for Text {
+        struct QuantityVisitor;
+        impl Visitor<'_> for QuantityVisitor {
             type Value = Quantity;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -217,7 +217,7 @@ impl<'de> Deserialize<'de> for Quantity {
                 self.visit_str(&number.to_string())
             }
         }
-        deserializer.deserialize_any(Text)
+        deserializer.deserialize_any(QuantityVisitor)
     }
 }
 

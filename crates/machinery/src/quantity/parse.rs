@@ -27,7 +27,7 @@ struct Parts<'a> {
     /// Sign and digits, with the point.
     value: &'a str,
     /// Digits before the point, without leading zeros.
-    whole: &'a str,
+    integer: &'a str,
     /// Digits after the point.
     fraction: &'a str,
     suffix: &'a str,
@@ -45,17 +45,17 @@ pub(super) fn parse(text: &str) -> Result<Parsed, Error> {
     if exponent.unsigned_abs() > MAX_EXPONENT.unsigned_abs() {
         return Err(Error::QuantitySuffix);
     }
-    let digits = (parts.whole.len() + parts.fraction.len()) as i32;
+    let digits = (parts.integer.len() + parts.fraction.len()) as i32;
     let (mut scale, precision, factor) = match format {
         Format::DecimalExponent | Format::DecimalSi => (exponent, SMALL_DIGITS - digits, 1),
         Format::BinarySi if parts.fraction.is_empty() => {
-            (0, 15 - parts.whole.len() as i32 - exponent * 3 / 10 - 1, 1i64 << exponent)
+            (0, 15 - parts.integer.len() as i32 - exponent * 3 / 10 - 1, 1i64 << exponent)
         }
         Format::BinarySi => (0, -1, 1),
     };
     scale -= parts.fraction.len() as i32;
     if precision >= 0 && scale >= NANO {
-        let shifted = format!("{}{}", parts.whole, parts.fraction);
+        let shifted = format!("{}{}", parts.integer, parts.fraction);
         let value: i64 = shifted.parse().map_err(|_| Error::QuantityNumber)?;
         if let Some(result) = value.checked_mul(factor) {
             let keep_text = match format {
@@ -66,10 +66,10 @@ pub(super) fn parse(text: &str) -> Result<Parsed, Error> {
             return Ok(Parsed { amount: Amount::Small { value, scale }, format, keep_text });
         }
     }
-    big(&parts, base, exponent, format)
+    parse_big(&parts, base, exponent, format)
 }
 
-fn big(parts: &Parts<'_>, base: u32, exponent: i32, format: Format) -> Result<Parsed, Error> {
+fn parse_big(parts: &Parts<'_>, base: u32, exponent: i32, format: Format) -> Result<Parsed, Error> {
     let unsigned = parts.value.trim_start_matches(['+', '-']);
     let fraction = unsigned.split_once('.').map_or(0, |(_, fraction)| fraction.len());
     let digits: String = unsigned.chars().filter(|c| *c != '.').collect();
@@ -82,7 +82,7 @@ fn big(parts: &Parts<'_>, base: u32, exponent: i32, format: Format) -> Result<Pa
     let (mut amount, _) = Amount::Big { value, scale }.rounded_up(NANO);
     let max = Amount::Small { value: i64::MAX, scale: 0 };
     if format == Format::BinarySi && amount.compare(&max).is_gt() {
-        let (value, scale) = max.big();
+        let (value, scale) = max.to_big();
         amount = Amount::Big { value, scale };
     }
     let below_one = amount.compare(&Amount::Small { value: 1, scale: 0 }).is_lt() && amount.sign().is_gt();
@@ -92,34 +92,34 @@ fn big(parts: &Parts<'_>, base: u32, exponent: i32, format: Format) -> Result<Pa
 }
 
 fn split(text: &str) -> Result<Parts<'_>, Error> {
-    let (positive, signed) = match text.as_bytes().first() {
+    let (positive, sign_len) = match text.as_bytes().first() {
         Some(b'-') => (false, 1),
         Some(b'+') => (true, 1),
         _ => (true, 0),
     };
-    let run =
+    let skip_while =
         |from: usize, accept: fn(u8) -> bool| from + text.as_bytes()[from..].iter().take_while(|b| accept(**b)).count();
-    let digits_start = run(signed, |b| b == b'0');
+    let digits_start = skip_while(sign_len, |b| b == b'0');
     if digits_start == text.len() {
-        return Ok(Parts { positive: true, value: "0", whole: "0", fraction: "", suffix: "" });
+        return Ok(Parts { positive: true, value: "0", integer: "0", fraction: "", suffix: "" });
     }
-    let digits_end = run(digits_start, |b| b.is_ascii_digit());
-    let whole = match &text[digits_start..digits_end] {
+    let digits_end = skip_while(digits_start, |b| b.is_ascii_digit());
+    let integer = match &text[digits_start..digits_end] {
         "" => "0",
         digits => digits,
     };
     let mut end = digits_end;
     let mut fraction = "";
     if text.as_bytes().get(end) == Some(&b'.') {
-        end = run(digits_end + 1, |b| b.is_ascii_digit());
+        end = skip_while(digits_end + 1, |b| b.is_ascii_digit());
         fraction = &text[digits_end + 1..end];
     }
-    let letters = run(end, |b| b"eEinumkKMGTP".contains(&b));
-    let sign = letters + usize::from(matches!(text.as_bytes().get(letters), Some(b'-' | b'+')));
-    if run(sign, |b| b.is_ascii_digit()) != text.len() {
+    let letters_end = skip_while(end, |b| b"eEinumkKMGTP".contains(&b));
+    let sign_end = letters_end + usize::from(matches!(text.as_bytes().get(letters_end), Some(b'-' | b'+')));
+    if skip_while(sign_end, |b| b.is_ascii_digit()) != text.len() {
         return Err(Error::QuantityForm);
     }
-    Ok(Parts { positive, value: &text[..end], whole, fraction, suffix: &text[end..] })
+    Ok(Parts { positive, value: &text[..end], integer, fraction, suffix: &text[end..] })
 }
 
 fn suffix(suffix: &str) -> Option<(u32, i32, Format)> {

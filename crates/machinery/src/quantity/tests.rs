@@ -9,7 +9,7 @@ const RECORDED: &str = include_str!("testdata.jsonl");
 
 #[test]
 fn quantities_match_kubernetes() {
-    let mut before: Option<Quantity> = None;
+    let mut previous: Option<Quantity> = None;
     for line in RECORDED.lines() {
         let case: Vec<Value> = serde_json::from_str(line).unwrap();
         let text = case[0].as_str().unwrap();
@@ -20,28 +20,28 @@ fn quantities_match_kubernetes() {
                 continue;
             }
         };
-        assert_eq!(case[1], Value::Null, "{text} is refused");
+        assert_eq!(case[1], Value::Null, "upstream rejects {text}");
         assert_eq!(quantity.to_string(), case[2], "canonical form of {text}");
         assert_eq!(quantity.value().to_string(), case[3], "value of {text}");
         assert_eq!(quantity.milli_value().to_string(), case[4], "milli value of {text}");
-        if let Some(before) = &before {
-            assert_eq!(before.add(&quantity).to_string(), case[5], "{before} + {text}");
-            assert_eq!(before.sub(&quantity).to_string(), case[6], "{before} - {text}");
-            assert_eq!(before.cmp(&quantity) as i64, case[7], "{before} <=> {text}");
+        if let Some(previous) = &previous {
+            assert_eq!(previous.add(&quantity).to_string(), case[5], "{previous} + {text}");
+            assert_eq!(previous.sub(&quantity).to_string(), case[6], "{previous} - {text}");
+            assert_eq!(previous.cmp(&quantity) as i64, case[7], "{previous} <=> {text}");
         }
-        before = Some(quantity);
+        previous = Some(quantity);
     }
 }
 
 #[test]
 fn equality_is_by_amount() {
-    let of = |text| Quantity::parse(text).unwrap();
-    assert_eq!(of("1"), of("1000m"));
-    assert!(of("1Ki") > of("1k"));
-    assert!(of("-1") < of("0"));
-    assert!(of("1e90000") > of("1e80000"));
-    assert!(of("-1e90000") < of("-1e80000"));
-    assert_eq!(of("1500m").value(), 2);
+    let parse = |text| Quantity::parse(text).unwrap();
+    assert_eq!(parse("1"), parse("1000m"));
+    assert!(parse("1Ki") > parse("1k"));
+    assert!(parse("-1") < parse("0"));
+    assert!(parse("1e90000") > parse("1e80000"));
+    assert!(parse("-1e90000") < parse("-1e80000"));
+    assert_eq!(parse("1500m").value(), 2);
     assert!(Quantity::parse("1e999999999999").is_err());
 }
 
@@ -50,8 +50,8 @@ proptest! {
     fn canonical_forms_are_fixed_points(text in "[+-]?[0-9]{1,12}(\\.[0-9]{0,6})?(n|u|m|k|M|G|T|P|E|Ki|Mi|Gi|Ti|Pi|e[0-9]|E-[0-9])?") {
         let first = Quantity::parse(&text).unwrap();
         // There is no suffix above E, so Kubernetes omits it: 1000E is printed as 1.
-        let [least, most] = ["-1e21", "1e21"].map(|text| Quantity::parse(text).unwrap());
-        prop_assume!(least < first && first < most);
+        let [min, max] = ["-1e21", "1e21"].map(|text| Quantity::parse(text).unwrap());
+        prop_assume!(min < first && first < max);
         // Sums have no cached text, so this is the computed form.
         let canonical = first.add(&Quantity::zero()).to_string();
         let second = Quantity::parse(&canonical).unwrap();

@@ -1,14 +1,15 @@
 //! Decodes objects as Go's `encoding/json` and the API server's serializer do.
 //!
-//! [`normalise`] turns a request body into what kube-apiserver would encode after decoding it: unknown fields and nulls are
-//! dropped, empty values appear exactly where Go's encoder writes them, and quantities and times are canonical. A value
-//! that does not fit the schema is rejected with Go's message. [`restore`] does the same for an object built in code.
+//! [`normalise`] turns a request body into what kube-apiserver would encode after decoding it: unknown fields and nulls
+//! are dropped, empty values appear exactly where Go's encoder writes them, and quantities and times are canonical. A
+//! value that does not fit the schema is rejected with Go's message. [`restore`] does the same for an object built in
+//! code.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Number, Value};
 
-use super::zero::{fill, omits, zero};
+use super::zero::{fill_always_present, omits, zero};
 use super::{Field, Object, Schema, Shape, TypeId};
 use crate::{Error, duration, go, time};
 
@@ -36,7 +37,7 @@ pub fn normalise(
     value: Value,
     strictness: Strictness,
 ) -> Result<(Value, Vec<String>), DecodeError> {
-    decoded(schema, ty, value, strictness, false)
+    decode_with(schema, ty, value, strictness, false)
 }
 
 /// Decodes an object assembled from decoded parts, such as the result of a strategic merge patch. Kubernetes uses its
@@ -47,29 +48,29 @@ pub fn restore(
     value: Value,
     strictness: Strictness,
 ) -> Result<(Value, Vec<String>), DecodeError> {
-    decoded(schema, ty, value, strictness, true)
+    decode_with(schema, ty, value, strictness, true)
 }
 
-fn decoded(
+fn decode_with(
     schema: &Schema,
     ty: TypeId,
     value: Value,
     strictness: Strictness,
-    restores: bool,
+    is_restoring: bool,
 ) -> Result<(Value, Vec<String>), DecodeError> {
     let mut decoder = Decoder {
         schema,
-        restores,
-        report: strictness == Strictness::Report,
-        strict: Vec::new(),
-        saved: None,
+        is_restoring,
+        report_unknown: strictness == Strictness::Report,
+        strict_errors: Vec::new(),
+        first_error: None,
         path: Vec::new(),
         context: Vec::new(),
     };
     let value = decoder.value(ty, value)?;
-    match decoder.saved {
+    match decoder.first_error {
         Some(error) => Err(error),
-        None => Ok((value, decoder.strict)),
+        None => Ok((value, decoder.strict_errors)),
     }
 }
 
@@ -89,11 +90,11 @@ struct Frame<'a> {
 struct Decoder<'a> {
     schema: &'a Schema,
     /// Whether the value was assembled rather than parsed.
-    restores: bool,
-    report: bool,
-    strict: Vec<String>,
+    is_restoring: bool,
+    report_unknown: bool,
+    strict_errors: Vec<String>,
     /// Go continues after a type error, and reports the first.
-    saved: Option<DecodeError>,
+    first_error: Option<DecodeError>,
     path: Vec<Step<'a>>,
     context: Vec<Frame<'a>>,
 }
@@ -124,8 +125,8 @@ impl<'a> Decoder<'a> {
             (Shape::Bytes, Value::String(s)) => match STANDARD.decode(s.replace(['\r', '\n'], "")) {
                 Ok(bytes) => Ok(Value::String(STANDARD.encode(bytes))),
                 Err(_) => {
-                    let at = illegal_base64(&s);
-                    self.save(DecodeError(format!("illegal base64 data at input byte {at}")));
+                    let at = illegal_base64_offset(&s);
+                    self.save_error(DecodeError(format!("illegal base64 data at input byte {at}")));
                     return Ok(Value::Null);
                 }
             },
@@ -133,11 +134,11 @@ impl<'a> Decoder<'a> {
                 Ok(Value::Number(n))
             }
             (Shape::Int64, Value::Number(n)) if n.is_i64() => Ok(Value::Number(n)),
-            (Shape::Int32 | Shape::Int64, Value::Number(n)) => match shortest(n.clone()) {
-                whole if self.restores && whole.is_i64() => Ok(Value::Number(whole)),
+            (Shape::Int32 | Shape::Int64, Value::Number(n)) => match normalize_float(n.clone()) {
+                integer if self.is_restoring && integer.is_i64() => Ok(Value::Number(integer)),
                 _ => Err(format!("number {n}")),
             },
-            (Shape::Double, Value::Number(n)) => Ok(Value::Number(shortest(n))),
+            (Shape::Double, Value::Number(n)) => Ok(Value::Number(normalize_float(n))),
             (Shape::List { of, .. }, Value::Array(items)) => return self.list(*of, items),
             (Shape::Map { of, .. }, Value::Object(map)) => return self.map(*of, map),
             (Shape::Object(object), Value::Object(map)) => return self.object(ty, object, map),
@@ -145,44 +146,44 @@ impl<'a> Decoder<'a> {
         };
         Ok(match decoded {
             Ok(value) => value,
-            Err(_) if self.restores => {
-                return Err(DecodeError(not_restored(schema.shape(ty), go_kind, &schema.get(ty).go)));
+            Err(_) if self.is_restoring => {
+                return Err(DecodeError(restore_error(schema.shape(ty), go_kind, &schema.get(ty).go)));
             }
             Err(found) => {
                 let error = self.mismatch(&found, &schema.get(ty).go);
-                self.save(error);
+                self.save_error(error);
                 Value::Null
             }
         })
     }
 
-    fn list(&mut self, of: TypeId, mut items: Vec<Value>) -> Result<Value, DecodeError> {
+    fn list(&mut self, item_type: TypeId, mut items: Vec<Value>) -> Result<Value, DecodeError> {
         for (i, item) in items.iter_mut().enumerate() {
             self.path.push(Step::Index(i));
-            *item = self.value(of, item.take())?;
+            *item = self.value(item_type, item.take())?;
             self.path.pop();
         }
         Ok(Value::Array(items))
     }
 
-    fn map(&mut self, of: TypeId, mut map: Map<String, Value>) -> Result<Value, DecodeError> {
+    fn map(&mut self, value_type: TypeId, mut map: Map<String, Value>) -> Result<Value, DecodeError> {
         for (key, value) in &mut map {
             self.path.push(Step::Key(key.clone()));
-            *value = self.value(of, value.take())?;
+            *value = self.value(value_type, value.take())?;
             self.path.pop();
         }
         Ok(Value::Object(map))
     }
 
     fn object(&mut self, ty: TypeId, object: &'a Object, mut map: Map<String, Value>) -> Result<Value, DecodeError> {
-        let mut ended = None;
+        let mut fatal = None;
         map.retain(|key, value| {
-            if ended.is_some() {
+            if fatal.is_some() {
                 return false;
             }
             let Some(field) = object.field(key) else {
                 if object.rest.is_none() {
-                    self.unknown(key);
+                    self.record_unknown(key);
                 }
                 return object.rest.is_some();
             };
@@ -193,30 +194,30 @@ impl<'a> Decoder<'a> {
             self.path.push(Step::Field(&field.name));
             match self.value(field.ty, value.take()) {
                 Ok(decoded) => *value = decoded,
-                Err(error) => ended = Some(error),
+                Err(error) => fatal = Some(error),
             }
             self.path.pop();
             self.context.pop();
             !omits(field, value)
         });
-        if let Some(error) = ended {
+        if let Some(error) = fatal {
             return Err(error);
         }
-        fill(self.schema, object, &mut map);
+        fill_always_present(self.schema, object, &mut map);
         Ok(Value::Object(map))
     }
 
     fn time(&mut self, value: Value, canonical: fn(&str) -> Result<String, Error>) -> Result<Value, DecodeError> {
         match value {
             Value::Null => Ok(Value::Null),
-            Value::String(text) => canonical(&text).map(Value::String).map_err(refused),
+            Value::String(text) => canonical(&text).map(Value::String).map_err(to_decode_error),
             other => Err(self.mismatch(&kind_of(&other), "string")),
         }
     }
 
     fn duration(&mut self, value: Value) -> Result<Value, DecodeError> {
         match value {
-            Value::String(text) => duration::canonical(&text).map(Value::String).map_err(refused),
+            Value::String(text) => duration::canonical(&text).map(Value::String).map_err(to_decode_error),
             Value::Null => Ok(Value::from("0s")),
             other => Err(self.mismatch(&kind_of(&other), "string")),
         }
@@ -233,9 +234,9 @@ impl<'a> Decoder<'a> {
     }
 
     /// A type error at the current path.
-    fn mismatch(&self, found: &str, wanted: &str) -> DecodeError {
-        let Some(last) = self.context.last().filter(|_| !self.restores) else {
-            return DecodeError(format!("json: cannot unmarshal {found} into Go value of type {wanted}"));
+    fn mismatch(&self, found: &str, expected: &str) -> DecodeError {
+        let Some(last) = self.context.last().filter(|_| !self.is_restoring) else {
+            return DecodeError(format!("json: cannot unmarshal {found} into Go value of type {expected}"));
         };
         let owner = &self.schema.get(last.owner).go;
         let owner = owner.rsplit_once('.').map_or(&**owner, |(_, name)| name);
@@ -248,15 +249,15 @@ impl<'a> Decoder<'a> {
                 }
             }
         }
-        DecodeError(format!("json: cannot unmarshal {found} into Go struct field {owner}{fields} of type {wanted}"))
+        DecodeError(format!("json: cannot unmarshal {found} into Go struct field {owner}{fields} of type {expected}"))
     }
 
-    fn save(&mut self, error: DecodeError) {
-        self.saved.get_or_insert(error);
+    fn save_error(&mut self, error: DecodeError) {
+        self.first_error.get_or_insert(error);
     }
 
-    fn unknown(&mut self, key: &str) {
-        if !self.report || self.strict.len() >= MAX_STRICT_ERRORS {
+    fn record_unknown(&mut self, key: &str) {
+        if !self.report_unknown || self.strict_errors.len() >= MAX_STRICT_ERRORS {
             return;
         }
         let mut path = String::new();
@@ -278,11 +279,11 @@ impl<'a> Decoder<'a> {
             path.push('.');
         }
         path.push_str(key);
-        self.strict.push(format!("unknown field {}", go::quote(&path)));
+        self.strict_errors.push(format!("unknown field {}", go::quote(&path)));
     }
 }
 
-fn refused(error: Error) -> DecodeError {
+fn to_decode_error(error: Error) -> DecodeError {
     DecodeError(error.to_string())
 }
 
@@ -299,7 +300,7 @@ fn quantity(value: Value) -> Result<Value, DecodeError> {
 }
 
 /// Go writes a float that is a whole number without a point.
-fn shortest(number: Number) -> Number {
+fn normalize_float(number: Number) -> Number {
     match number.as_f64() {
         Some(f) if number.is_f64() && f.fract() == 0.0 && f.abs() < 9e15 => Number::from(f as i64),
         _ => number,
@@ -307,7 +308,7 @@ fn shortest(number: Number) -> Number {
 }
 
 /// The offset at which Go's base64 decoder fails.
-fn illegal_base64(text: &str) -> usize {
+fn illegal_base64_offset(text: &str) -> usize {
     let (mut digits, mut last) = (0usize, 0usize);
     for (at, byte) in text.bytes().enumerate() {
         match byte {
@@ -363,7 +364,7 @@ fn go_kind(value: &Value) -> &'static str {
 }
 
 /// The message of Kubernetes' converter for a value that does not match this shape.
-fn not_restored(shape: &Shape, found: &str, wanted: &str) -> String {
+fn restore_error(shape: &Shape, found: &str, expected: &str) -> String {
     let basic = match shape {
         Shape::List { .. } | Shape::Bytes => return format!("cannot restore slice from {found}"),
         Shape::Map { .. } => return format!("cannot restore map from {found}"),
@@ -380,5 +381,5 @@ fn not_restored(shape: &Shape, found: &str, wanted: &str) -> String {
         "float64" => !matches!(basic, "bool" | "string"),
         _ => false,
     };
-    if convertible { format!("cannot convert {found} to {wanted}") } else { format!("unrecognized type: {basic}") }
+    if convertible { format!("cannot convert {found} to {expected}") } else { format!("unrecognized type: {basic}") }
 }

@@ -90,12 +90,12 @@ pub struct Object {
     pub atomic: bool,
     /// If set, unknown keys are preserved and their values have this type (`x-kubernetes-preserve-unknown-fields`).
     pub rest: Option<TypeId>,
-    /// Set if only one of the fields may be given (`x-kubernetes-unions`): the name of the discriminator, or empty if
+    /// Set if only one of the fields may be set (`x-kubernetes-unions`): the name of the discriminator, or empty if
     /// there is none.
     pub union: Option<Box<str>>,
     /// The fields' indexes, sorted by the [`fingerprint`] of their names.
     by_name: Vec<(u32, u16)>,
-    standing: Vec<u16>,
+    always_present: Vec<u16>,
     defaulted: Vec<u16>,
     numbered: Vec<u16>,
 }
@@ -126,15 +126,15 @@ pub struct PatchStrategy {
 /// When a field appears in a response, as determined by Go's encoding of Kubernetes' structs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Presence {
-    /// Always, with the zero value of its type if it was not given (`"resources": {}`).
+    /// Always, with the zero value of its type if it is unset (`"resources": {}`).
     Always,
-    /// Always, as `null` if it was not given (`"lastProbeTime": null`).
+    /// Always, as `null` if it is unset (`"lastProbeTime": null`).
     Null,
     /// Only if it is not empty (`false`, `0`, `""`, `[]` and `{}` are left out).
     OmitEmpty,
-    /// Only if it was given; `{}`, `0` and `""` stay.
+    /// Only if it is set; `{}`, `0` and `""` stay.
     OmitNil,
-    /// Only if it was given, although it is not a pointer in Go (`creationTimestamp`).
+    /// Only if it is set, although it is not a pointer in Go (`creationTimestamp`).
     OmitZero,
     /// Exactly as given, including `null`.
     Given,
@@ -264,24 +264,24 @@ impl Object {
     pub fn new(mut fields: Vec<Field>) -> Self {
         // The schema lives as long as the server.
         fields.shrink_to_fit();
-        let places = 0..u16::try_from(fields.len()).unwrap_or(u16::MAX);
-        let those = |wanted: fn(&Field) -> bool| {
-            let mut those: Vec<u16> = places.clone().filter(|i| wanted(&fields[*i as usize])).collect();
-            those.shrink_to_fit();
-            those
+        let indexes = 0..u16::try_from(fields.len()).unwrap_or(u16::MAX);
+        let select = |predicate: fn(&Field) -> bool| {
+            let mut selected: Vec<u16> = indexes.clone().filter(|i| predicate(&fields[*i as usize])).collect();
+            selected.shrink_to_fit();
+            selected
         };
-        let standing = those(|field| matches!(field.presence, Presence::Always | Presence::Null));
-        let defaulted = those(|field| field.default.is_some());
-        let mut numbered = those(|field| field.proto_number > 0);
-        let place = |i: &u16| {
+        let always_present = select(|field| matches!(field.presence, Presence::Always | Presence::Null));
+        let defaulted = select(|field| field.default.is_some());
+        let mut numbered = select(|field| field.proto_number > 0);
+        let proto_path = |i: &u16| {
             let field = &fields[usize::from(*i)];
             field.proto_embedded.iter().copied().chain([field.proto_number])
         };
-        numbered.sort_by(|a, b| place(a).cmp(place(b)));
+        numbered.sort_by(|a, b| proto_path(a).cmp(proto_path(b)));
         let name = |at: u16| &*fields[usize::from(at)].name;
-        let mut by_name: Vec<(u32, u16)> = places.map(|at| (fingerprint(name(at)), at)).collect();
-        by_name.sort_by_key(|(print, at)| (*print, name(*at)));
-        Self { fields, atomic: false, rest: None, union: None, by_name, standing, defaulted, numbered }
+        let mut by_name: Vec<(u32, u16)> = indexes.map(|at| (fingerprint(name(at)), at)).collect();
+        by_name.sort_by_key(|(hash, at)| (*hash, name(*at)));
+        Self { fields, atomic: false, rest: None, union: None, by_name, always_present, defaulted, numbered }
     }
 
     /// The field of that name.
@@ -291,15 +291,15 @@ impl Object {
 
     /// The index of the named field.
     pub(crate) fn position(&self, name: &str) -> Option<usize> {
-        let wanted = fingerprint(name);
-        let by_text = |at: u16| (*self.fields[usize::from(at)].name).cmp(name);
-        let found = self.by_name.binary_search_by(|(print, at)| print.cmp(&wanted).then_with(|| by_text(*at))).ok()?;
+        let target = fingerprint(name);
+        let cmp_name = |at: u16| (*self.fields[usize::from(at)].name).cmp(name);
+        let found = self.by_name.binary_search_by(|(hash, at)| hash.cmp(&target).then_with(|| cmp_name(*at))).ok()?;
         Some(self.by_name[found].1.into())
     }
 
     /// The fields that appear in every response.
-    pub fn standing(&self) -> impl Iterator<Item = &Field> {
-        self.standing.iter().map(|i| &self.fields[*i as usize])
+    pub fn always_present(&self) -> impl Iterator<Item = &Field> {
+        self.always_present.iter().map(|i| &self.fields[*i as usize])
     }
 
     /// The indexes of the fields that exist in protobuf, in numerical order. Fields of one embedded struct are
@@ -368,21 +368,21 @@ impl SchemaBuilder {
         self.copy(from, ty, &mut HashMap::new())
     }
 
-    fn copy(&mut self, from: &Schema, ty: TypeId, known: &mut HashMap<TypeId, TypeId>) -> TypeId {
-        if let Some(id) = known.get(&ty) {
+    fn copy(&mut self, from: &Schema, ty: TypeId, copied: &mut HashMap<TypeId, TypeId>) -> TypeId {
+        if let Some(id) = copied.get(&ty) {
             return *id;
         }
         let source = from.get(ty);
         let id = self.add(Type { shape: Shape::Any, ..source.clone() });
-        known.insert(ty, id);
+        copied.insert(ty, id);
         let mut shape = source.shape.clone();
         match &mut shape {
-            Shape::List { of, .. } | Shape::Map { of, .. } => *of = self.copy(from, *of, known),
+            Shape::List { of, .. } | Shape::Map { of, .. } => *of = self.copy(from, *of, copied),
             Shape::Object(object) => {
                 let fields = object.fields.iter_mut().map(|field| &mut field.ty);
-                fields.chain(&mut object.rest).for_each(|ty| *ty = self.copy(from, *ty, known));
+                fields.chain(&mut object.rest).for_each(|ty| *ty = self.copy(from, *ty, copied));
             }
-            Shape::AnyOf(types) => types.iter_mut().for_each(|ty| *ty = self.copy(from, *ty, known)),
+            Shape::AnyOf(types) => types.iter_mut().for_each(|ty| *ty = self.copy(from, *ty, copied)),
             _ => {}
         }
         self.define(id, shape);
@@ -398,5 +398,15 @@ impl SchemaBuilder {
     pub fn build(mut self) -> Schema {
         self.schema.types.shrink_to_fit();
         self.schema
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Object {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `always_present`")]
+    pub fn standing(&self) -> impl Iterator<Item = &Field> {
+        self.always_present()
     }
 }

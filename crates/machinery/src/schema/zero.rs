@@ -22,7 +22,7 @@ pub fn zero(schema: &Schema, ty: TypeId) -> Value {
         Shape::Duration => Value::from("0s"),
         Shape::Object(_) => {
             let mut map = Map::new();
-            settle(schema, ty, &mut map);
+            normalize_keys(schema, ty, &mut map);
             Value::Object(map)
         }
     }
@@ -42,10 +42,10 @@ pub fn is_empty(value: &Value) -> bool {
 
 /// Gives one object the keys that Go's encoder would write: adds the fields that are always present, and removes empty
 /// ones that are omitted. Does not recurse.
-pub fn settle(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
+pub fn normalize_keys(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
     let Shape::Object(object) = schema.shape(ty) else { return };
     map.retain(|name, value| object.field(name).is_none_or(|field| !omits(field, value)));
-    fill(schema, object, map);
+    fill_always_present(schema, object, map);
 }
 
 /// Whether Go's encoder omits the field with this value.
@@ -58,8 +58,8 @@ pub(super) fn omits(field: &Field, value: &Value) -> bool {
 }
 
 /// Adds the fields that are always present.
-pub(super) fn fill(schema: &Schema, object: &Object, map: &mut Map<String, Value>) {
-    for field in object.standing() {
+pub(super) fn fill_always_present(schema: &Schema, object: &Object, map: &mut Map<String, Value>) {
+    for field in object.always_present() {
         let unset = |field: &Field| match field.presence {
             Presence::Always => zero(schema, field.ty),
             _ => Value::Null,
@@ -72,36 +72,40 @@ pub(super) fn fill(schema: &Schema, object: &Object, map: &mut Map<String, Value
     }
 }
 
-/// [`settle`] for an object and everything below it.
-pub fn settle_all(schema: &Schema, ty: TypeId, value: &mut Value) {
+/// [`normalize_keys`] for an object and everything below it.
+pub fn normalize_keys_recursive(schema: &Schema, ty: TypeId, value: &mut Value) {
     match (schema.shape(ty), value) {
         (Shape::Object(object), Value::Object(map)) => {
             for (key, value) in map.iter_mut() {
                 if let Some(field) = object.field(key) {
-                    settle_all(schema, field.ty, value);
+                    normalize_keys_recursive(schema, field.ty, value);
                 }
             }
-            settle(schema, ty, map);
+            normalize_keys(schema, ty, map);
         }
-        (Shape::Map { of, .. }, Value::Object(map)) => map.values_mut().for_each(|v| settle_all(schema, *of, v)),
-        (Shape::List { of, .. }, Value::Array(items)) => items.iter_mut().for_each(|v| settle_all(schema, *of, v)),
+        (Shape::Map { of, .. }, Value::Object(map)) => {
+            map.values_mut().for_each(|v| normalize_keys_recursive(schema, *of, v))
+        }
+        (Shape::List { of, .. }, Value::Array(items)) => {
+            items.iter_mut().for_each(|v| normalize_keys_recursive(schema, *of, v))
+        }
         (Shape::AnyOf(types), value) => {
             if let Some(ty) = types.iter().find(|t| schema.accepts(**t, value)) {
-                settle_all(schema, *ty, value);
+                normalize_keys_recursive(schema, *ty, value);
             }
         }
         _ => {}
     }
 }
 
-/// [`settle_all`] for an object that went through protobuf, which cannot represent empty lists and maps. They become
-/// `null` where they would be written, and bytes in a map become empty.
-pub fn settle_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
+/// [`normalize_keys_recursive`] for an object that went through protobuf, which cannot represent empty lists and maps.
+/// They become `null` where they would be written, and bytes in a map become empty.
+pub fn normalize_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
     match (schema.shape(ty), value) {
         (Shape::Object(object), Value::Object(map)) => {
             for (key, value) in map.iter_mut() {
                 let Some(field) = object.field(key) else { continue };
-                settle_stored(schema, field.ty, value);
+                normalize_stored(schema, field.ty, value);
                 let empty = matches!(value, Value::Array(a) if a.is_empty())
                     || (matches!(schema.shape(field.ty), Shape::Map { .. })
                         && matches!(value, Value::Object(o) if o.is_empty()));
@@ -109,22 +113,44 @@ pub fn settle_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
                     *value = Value::Null;
                 }
             }
-            settle(schema, ty, map);
+            normalize_keys(schema, ty, map);
         }
         (Shape::Map { of, .. }, Value::Object(map)) => {
             for value in map.values_mut() {
-                settle_stored(schema, *of, value);
+                normalize_stored(schema, *of, value);
                 if value.is_null() && matches!(schema.shape(*of), Shape::Bytes) {
                     *value = Value::from("");
                 }
             }
         }
-        (Shape::List { of, .. }, Value::Array(items)) => items.iter_mut().for_each(|v| settle_stored(schema, *of, v)),
+        (Shape::List { of, .. }, Value::Array(items)) => {
+            items.iter_mut().for_each(|v| normalize_stored(schema, *of, v))
+        }
         (Shape::AnyOf(types), value) => {
             if let Some(ty) = types.iter().find(|t| schema.accepts(**t, value)) {
-                settle_stored(schema, *ty, value);
+                normalize_stored(schema, *ty, value);
             }
         }
         _ => {}
     }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `normalize_keys`")]
+pub fn settle(schema: &Schema, ty: TypeId, map: &mut Map<String, Value>) {
+    normalize_keys(schema, ty, map)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `normalize_keys_recursive`")]
+pub fn settle_all(schema: &Schema, ty: TypeId, value: &mut Value) {
+    normalize_keys_recursive(schema, ty, value)
+}
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `normalize_stored`")]
+pub fn settle_stored(schema: &Schema, ty: TypeId, value: &mut Value) {
+    normalize_stored(schema, ty, value)
 }

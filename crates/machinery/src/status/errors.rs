@@ -35,7 +35,7 @@ impl Status {
     }
 
     /// A failure that refers to an object.
-    pub(super) fn of(resource: &GroupResource, name: &str, code: u16, reason: Reason, message: String) -> Self {
+    pub(super) fn for_object(resource: &GroupResource, name: &str, code: u16, reason: Reason, message: String) -> Self {
         Self::failure(code, reason, message).with_details(Details {
             group: resource.group.clone(),
             kind: resource.resource.clone(),
@@ -46,7 +46,7 @@ impl Status {
 
     /// 404: there is no such object.
     pub fn not_found(resource: &GroupResource, name: &str) -> Self {
-        Self::of(resource, name, 404, Reason::NotFound, format!("{resource} {} not found", go::quote(name)))
+        Self::for_object(resource, name, 404, Reason::NotFound, format!("{resource} {} not found", go::quote(name)))
     }
 
     /// 404: there is no such path.
@@ -57,7 +57,13 @@ impl Status {
 
     /// 409: an object of that name already exists.
     pub fn already_exists(resource: &GroupResource, name: &str) -> Self {
-        Self::of(resource, name, 409, Reason::AlreadyExists, format!("{resource} {} already exists", go::quote(name)))
+        Self::for_object(
+            resource,
+            name,
+            409,
+            Reason::AlreadyExists,
+            format!("{resource} {} already exists", go::quote(name)),
+        )
     }
 
     /// 409: no free name was found for an object with a `generateName`.
@@ -66,13 +72,13 @@ impl Status {
             "{resource} {} already exists, the server was not able to generate a unique name for the object",
             go::quote(name)
         );
-        Self::of(resource, name, 409, Reason::AlreadyExists, message).with_retry_after(retry_after_seconds)
+        Self::for_object(resource, name, 409, Reason::AlreadyExists, message).with_retry_after(retry_after_seconds)
     }
 
     /// 409: the request conflicts with the object's current state.
-    pub fn conflict(resource: &GroupResource, name: &str, why: impl fmt::Display) -> Self {
-        let message = format!("Operation cannot be fulfilled on {resource} {}: {why}", go::quote(name));
-        Self::of(resource, name, 409, Reason::Conflict, message)
+    pub fn conflict(resource: &GroupResource, name: &str, detail: impl fmt::Display) -> Self {
+        let message = format!("Operation cannot be fulfilled on {resource} {}: {detail}", go::quote(name));
+        Self::for_object(resource, name, 409, Reason::Conflict, message)
     }
 
     /// 409: other managers own fields that an apply sets.
@@ -82,8 +88,8 @@ impl Status {
 
     /// 422: the object failed validation.
     pub fn invalid(kind: &GroupVersionKind, name: &str, errors: ErrorList) -> Self {
-        let what = format!("{} {} is invalid", kind.group_kind(), go::quote(name));
-        let message = if errors.is_empty() { what } else { format!("{what}: {}", field::aggregate(&errors)) };
+        let summary = format!("{} {} is invalid", kind.group_kind(), go::quote(name));
+        let message = if errors.is_empty() { summary } else { format!("{summary}: {}", field::aggregate(&errors)) };
         let causes = errors
             .iter()
             .map(|error| Cause {
@@ -119,13 +125,13 @@ impl Status {
     }
 
     /// 403: the request is forbidden.
-    pub fn forbidden(resource: &GroupResource, name: &str, why: impl fmt::Display) -> Self {
+    pub fn forbidden(resource: &GroupResource, name: &str, detail: impl fmt::Display) -> Self {
         let message = match (resource.is_empty(), name) {
-            (true, _) => format!("forbidden: {why}"),
-            (false, "") => format!("{resource} is forbidden: {why}"),
-            (false, name) => format!("{resource} {} is forbidden: {why}", go::quote(name)),
+            (true, _) => format!("forbidden: {detail}"),
+            (false, "") => format!("{resource} is forbidden: {detail}"),
+            (false, name) => format!("{resource} {} is forbidden: {detail}", go::quote(name)),
         };
-        Self::of(resource, name, 403, Reason::Forbidden, message)
+        Self::for_object(resource, name, 403, Reason::Forbidden, message)
     }
 
     /// 406: the client accepts none of the server's media types.
@@ -165,8 +171,8 @@ impl Status {
     }
 
     /// 500: an internal error.
-    pub fn internal(why: impl fmt::Display) -> Self {
-        let message = why.to_string();
+    pub fn internal(detail: impl fmt::Display) -> Self {
+        let message = detail.to_string();
         Self::failure(500, Reason::InternalError, format!("Internal error occurred: {message}"))
             .with_details(Details { causes: vec![Cause { message, ..Cause::default() }], ..Details::default() })
     }
@@ -183,9 +189,9 @@ impl Status {
     }
 
     /// 504: the requested version is newer than any that this server has seen.
-    pub fn too_large_resource_version(asked: u64, current: u64, retry_after_seconds: i32) -> Self {
+    pub fn too_large_resource_version(requested: u64, current: u64, retry_after_seconds: i32) -> Self {
         let mut status =
-            Self::timeout(format!("Too large resource version: {asked}, current: {current}"), retry_after_seconds);
+            Self::timeout(format!("Too large resource version: {requested}, current: {current}"), retry_after_seconds);
         if let Some(details) = &mut status.details {
             details.causes.push(Cause {
                 reason: cause::RESOURCE_VERSION_TOO_LARGE.to_owned(),

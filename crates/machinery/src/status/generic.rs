@@ -45,7 +45,7 @@ impl Status {
             (false, "") => format!("{text} ({} {resource})", verb.to_lowercase()),
             (false, name) => format!("{text} ({} {resource} {name})", verb.to_lowercase()),
         };
-        let mut status = Self::of(resource, name, code, reason, message);
+        let mut status = Self::for_object(resource, name, code, reason, message);
         if let Some(details) = &mut status.details {
             details.causes.push(Cause {
                 reason: cause::UNEXPECTED_SERVER_RESPONSE.to_owned(),

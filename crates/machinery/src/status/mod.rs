@@ -126,13 +126,13 @@ impl Status {
     }
 
     /// Matches by reason, or by code if the reason is unknown.
-    fn is(&self, reason: &Reason, code: u16) -> bool {
-        self.reason == *reason || (!self.reason.is_listed() && self.code == code)
+    fn has_reason_or_code(&self, reason: &Reason, code: u16) -> bool {
+        self.reason == *reason || (!self.reason.is_known() && self.code == code)
     }
 
     /// Whether the object was not found.
     pub fn is_not_found(&self) -> bool {
-        self.is(&Reason::NotFound, 404)
+        self.has_reason_or_code(&Reason::NotFound, 404)
     }
 
     /// Whether the object already exists.
@@ -142,22 +142,22 @@ impl Status {
 
     /// Whether the request conflicted with a concurrent change.
     pub fn is_conflict(&self) -> bool {
-        self.is(&Reason::Conflict, 409)
+        self.has_reason_or_code(&Reason::Conflict, 409)
     }
 
     /// Whether the object failed validation.
     pub fn is_invalid(&self) -> bool {
-        self.is(&Reason::Invalid, 422)
+        self.has_reason_or_code(&Reason::Invalid, 422)
     }
 
     /// Whether the request was forbidden.
     pub fn is_forbidden(&self) -> bool {
-        self.is(&Reason::Forbidden, 403)
+        self.has_reason_or_code(&Reason::Forbidden, 403)
     }
 
     /// Whether the requested version was compacted (410).
     pub fn is_gone(&self) -> bool {
-        matches!(self.reason, Reason::Gone | Reason::Expired) || (!self.reason.is_listed() && self.code == 410)
+        matches!(self.reason, Reason::Gone | Reason::Expired) || (!self.reason.is_known() && self.code == 410)
     }
 
     /// Whether the server asks the client to slow down.
@@ -167,7 +167,7 @@ impl Status {
 
     /// Whether the request timed out.
     pub fn is_timeout(&self) -> bool {
-        self.is(&Reason::Timeout, 504)
+        self.has_reason_or_code(&Reason::Timeout, 504)
     }
 }
 
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_foreign_status_is_read_leniently() {
+    fn unknown_reasons_fall_back_to_the_code() {
         let status: Status = serde_json::from_value(json!({"code": 409, "reason": "Odd", "message": "m"})).unwrap();
         assert_eq!(status.reason, Reason::Other("Odd".to_owned()));
         assert!(status.is_conflict());
@@ -234,12 +234,12 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_upstreams() {
+    fn messages_match_upstream() {
         let pods = GroupResource::new("", "pods");
         assert_eq!(Status::not_found(&pods, "a").message, "pods \"a\" not found");
-        let late = Status::too_large_resource_version(9, 3, 1);
-        assert_eq!(late.message, "Timeout: Too large resource version: 9, current: 3");
-        assert!(late.has_cause(cause::RESOURCE_VERSION_TOO_LARGE));
+        let too_large = Status::too_large_resource_version(9, 3, 1);
+        assert_eq!(too_large.message, "Timeout: Too large resource version: 9, current: 3");
+        assert!(too_large.has_cause(cause::RESOURCE_VERSION_TOO_LARGE));
         assert_eq!(Status::forbidden(&GroupResource::default(), "", "x").message, "forbidden: x");
     }
 }

@@ -16,7 +16,7 @@ macro_rules! reasons {
             #[default]
             Unknown,
             $($name,)*
-            /// One that Kubernetes 1.37 does not list.
+            /// A reason that Kubernetes 1.37 does not define.
             Other(String),
         }
 
@@ -72,8 +72,8 @@ impl Reason {
         *self == Self::Unknown
     }
 
-    /// Whether Kubernetes lists it.
-    pub(super) fn is_listed(&self) -> bool {
+    /// Whether Kubernetes defines this reason.
+    pub(super) fn is_known(&self) -> bool {
         !matches!(self, Self::Unknown | Self::Other(_))
     }
 }
@@ -82,7 +82,7 @@ impl From<Reason> for String {
     fn from(reason: Reason) -> Self {
         match reason {
             Reason::Other(other) => other,
-            listed => listed.as_str().to_owned(),
+            known => known.as_str().to_owned(),
         }
     }
 }

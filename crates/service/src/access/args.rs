@@ -7,8 +7,8 @@ use clap::{ArgAction, Args};
 /// The flags for delegated authentication and authorization. Without the kubeconfigs, nothing is delegated.
 #[derive(Clone, Debug, Default, Args)]
 pub struct DelegationArgs {
-    /// Kubeconfig for delegating authentication to the API server. With this flag or --authorization-kubeconfig, callers
-    /// need permission to get the endpoint's path.
+    /// Kubeconfig for delegating authentication to the API server. With this flag or --authorization-kubeconfig,
+    /// callers need permission to get the endpoint's path.
     #[arg(long, value_name = "FILE")]
     pub authentication_kubeconfig: Option<PathBuf>,
     /// Kubeconfig for delegating authorization to the API server. system:masters is always allowed.
@@ -45,7 +45,7 @@ pub struct DelegationArgs {
 impl DelegationArgs {
     /// Whether delegation is configured.
     #[must_use]
-    pub fn is_asked_for(&self) -> bool {
+    pub fn is_configured(&self) -> bool {
         self.authentication_kubeconfig.is_some() || self.authorization_kubeconfig.is_some()
     }
 }
@@ -54,5 +54,15 @@ fn parse_path(text: &str) -> Result<String, String> {
     match text.strip_suffix('*').unwrap_or(text).contains('*') {
         true => Err(format!("only trailing * allowed in {text:?}")),
         false => Ok(text.to_owned()),
+    }
+}
+
+// === Deprecated aliases ===
+
+impl DelegationArgs {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_configured`")]
+    pub fn is_asked_for(&self) -> bool {
+        self.is_configured()
     }
 }

@@ -1,5 +1,5 @@
-//! Protects a component's endpoints as upstream does. A client certificate, a front proxy or a bearer token identifies the
-//! caller, and the API server authorizes the request.
+//! Protects a component's endpoints as upstream does. A client certificate, a front proxy or a bearer token identifies
+//! the caller, and the API server authorizes the request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,16 +9,16 @@ use hyper::{HeaderMap, Method};
 use parking_lot::RwLock;
 use serde_json::json;
 
-use super::{Access, Caller, IdentityHeaders, Lives, Reviews, Wish, bearer};
-use crate::pages::Page;
-use crate::tls::{Authorities, CertificateDer};
+use super::{Access, CacheTtls, Caller, IdentityHeaders, RequestAttributes, Reviews, bearer};
+use crate::endpoints::EndpointResponse;
+use crate::tls::{CaBundle, CertificateDer};
 use crate::{Error, ServingArgs};
 
 /// Upstream's defaults.
-const CACHE_TTLS: Lives =
-    Lives { token: Duration::from_secs(10), allowed: Duration::from_secs(10), denied: Duration::from_secs(10) };
+const CACHE_TTLS: CacheTtls =
+    CacheTtls { token: Duration::from_secs(10), allowed: Duration::from_secs(10), denied: Duration::from_secs(10) };
 /// The group that is always authorized, even while the API server is unavailable.
-const MASTERS: &str = "system:masters";
+const MASTERS_GROUP: &str = "system:masters";
 
 /// Authenticates and authorizes requests to the endpoints. Clones share their state.
 #[derive(Clone)]
@@ -36,13 +36,13 @@ struct Inner {
 /// The trusted CAs.
 #[derive(Clone, Default)]
 struct Trust {
-    clients: Option<Authorities>,
+    clients: Option<CaBundle>,
     front_proxy: Option<FrontProxy>,
 }
 
 #[derive(Clone)]
 struct FrontProxy {
-    authorities: Authorities,
+    cas: CaBundle,
     allowed_names: Vec<String>,
     headers: IdentityHeaders,
 }
@@ -60,11 +60,11 @@ impl Guard {
         authorizer: Option<Arc<dyn Reviews>>,
     ) -> Result<Self, Error> {
         let flags = &args.delegation;
-        let authorities = flags.requestheader_client_ca_file.as_ref().map(Authorities::from_file).transpose()?;
+        let cas = flags.requestheader_client_ca_file.as_ref().map(CaBundle::from_file).transpose()?;
         let trust = Trust {
-            clients: args.client_ca_file.as_ref().map(Authorities::from_file).transpose()?,
-            front_proxy: authorities.map(|authorities| FrontProxy {
-                authorities,
+            clients: args.client_ca_file.as_ref().map(CaBundle::from_file).transpose()?,
+            front_proxy: cas.map(|cas| FrontProxy {
+                cas,
                 allowed_names: flags.requestheader_allowed_names.clone(),
                 headers: IdentityHeaders {
                     username: flags.requestheader_username_headers.clone(),
@@ -84,15 +84,15 @@ impl Guard {
 
     /// Whether any setting is left to be read from the cluster.
     #[must_use]
-    pub fn learns(&self) -> bool {
+    pub fn needs_cluster_config(&self) -> bool {
         self.0.set_by_flags != (true, true)
     }
 
     /// Applies the settings in `kube-system/extension-apiserver-authentication` that no flag overrides. Missing or
     /// invalid settings keep their previous values.
-    pub fn learn(&self, published: &BTreeMap<String, String>) {
-        let clients = if self.0.set_by_flags.0 { None } else { authorities(published, "client-ca-file") };
-        let front_proxy = if self.0.set_by_flags.1 { None } else { FrontProxy::published(published) };
+    pub fn apply_cluster_config(&self, data: &BTreeMap<String, String>) {
+        let clients = if self.0.set_by_flags.0 { None } else { parse_cas(data, "client-ca-file") };
+        let front_proxy = if self.0.set_by_flags.1 { None } else { FrontProxy::from_config_map(data) };
         let mut trust = self.0.trust.write();
         if clients.is_some() {
             trust.clients = clients;
@@ -104,27 +104,27 @@ impl Guard {
 
     /// Returns the error response if the request is denied. `chain` is the client's certificate chain; the handshake
     /// proved only that the client has its key.
-    pub(crate) async fn denial(
+    pub(crate) async fn check(
         &self,
         chain: &[CertificateDer<'static>],
         method: &Method,
         path: &str,
         headers: &HeaderMap,
-    ) -> Option<Page> {
+    ) -> Option<EndpointResponse> {
         let Some(caller) = self.caller(chain, headers).await else {
-            return Some(failure(401, "Unauthorized", "Unauthorized"));
+            return Some(status_response(401, "Unauthorized", "Unauthorized"));
         };
-        if caller.groups.iter().any(|group| group == MASTERS) || is_always_allowed(&self.0.always_allowed, path) {
+        if caller.groups.iter().any(|group| group == MASTERS_GROUP) || is_always_allowed(&self.0.always_allowed, path) {
             return None;
         }
         let verb = method.as_str().to_ascii_lowercase();
         let message = format!("forbidden: User {:?} cannot {verb} path {path:?}", caller.name);
-        match self.0.access.allows(&caller, &Wish::Path { verb, path: path.to_owned() }).await {
+        match self.0.access.allows(&caller, &RequestAttributes::Path { verb, path: path.to_owned() }).await {
             Ok(true) => None,
-            Ok(false) => Some(failure(403, "Forbidden", &message)),
+            Ok(false) => Some(status_response(403, "Forbidden", &message)),
             Err(error) => {
                 tracing::info!(%error, user = caller.name, path, "delegated authorization failed");
-                Some(Page::text(500, format!("Internal Server Error: {path:?}: {error}\n")))
+                Some(EndpointResponse::text(500, format!("Internal Server Error: {path:?}: {error}\n")))
             }
         }
     }
@@ -146,8 +146,8 @@ impl Guard {
         }
         match rejection {
             None => Some(Caller::anonymous()),
-            Some(why) => {
-                tracing::debug!(%why, "delegated authentication rejected the credentials");
+            Some(reason) => {
+                tracing::debug!(%reason, "delegated authentication rejected the credentials");
                 None
             }
         }
@@ -192,21 +192,21 @@ impl std::fmt::Debug for Guard {
 impl FrontProxy {
     /// Parses the published settings. Returns `None` if a list is malformed, since an empty list of names would admit
     /// any certificate.
-    fn published(published: &BTreeMap<String, String>) -> Option<Self> {
+    fn from_config_map(data: &BTreeMap<String, String>) -> Option<Self> {
         Some(Self {
-            authorities: authorities(published, "requestheader-client-ca-file")?,
-            allowed_names: list(published, "requestheader-allowed-names")?,
+            cas: parse_cas(data, "requestheader-client-ca-file")?,
+            allowed_names: parse_list(data, "requestheader-allowed-names")?,
             headers: IdentityHeaders {
-                username: list(published, "requestheader-username-headers")?,
-                uid: list(published, "requestheader-uid-headers")?,
-                groups: list(published, "requestheader-group-headers")?,
-                extra_prefixes: list(published, "requestheader-extra-headers-prefix")?,
+                username: parse_list(data, "requestheader-username-headers")?,
+                uid: parse_list(data, "requestheader-uid-headers")?,
+                groups: parse_list(data, "requestheader-group-headers")?,
+                extra_prefixes: parse_list(data, "requestheader-extra-headers-prefix")?,
             },
         })
     }
 
     fn caller(&self, chain: &[CertificateDer<'_>], headers: &HeaderMap) -> Result<Option<Caller>, Error> {
-        let peer = self.authorities.verify_client(chain)?;
+        let peer = self.cas.verify_client(chain)?;
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&peer.common_name) {
             return Err(Error::Certificate(format!("{:?} is not an allowed front proxy name", peer.common_name)));
         }
@@ -218,14 +218,14 @@ impl FrontProxy {
 }
 
 /// The CAs published under this key, if any are usable.
-fn authorities(published: &BTreeMap<String, String>, key: &str) -> Option<Authorities> {
-    let parsed = Authorities::from_pem(published.get(key)?.as_bytes());
+fn parse_cas(data: &BTreeMap<String, String>, key: &str) -> Option<CaBundle> {
+    let parsed = CaBundle::from_pem(data.get(key)?.as_bytes());
     parsed.inspect_err(|error| tracing::warn!(%error, key, "invalid CA in extension-apiserver-authentication")).ok()
 }
 
 /// The list published under this key; empty if it is absent or null (Go's encoding of an empty list).
-fn list(published: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> {
-    let Some(text) = published.get(key).filter(|text| !text.is_empty()) else { return Some(Vec::new()) };
+fn parse_list(data: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> {
+    let Some(text) = data.get(key).filter(|text| !text.is_empty()) else { return Some(Vec::new()) };
     let list: Result<Option<Vec<String>>, _> = serde_json::from_str(text);
     list.inspect_err(|error| tracing::warn!(%error, key, "invalid list in extension-apiserver-authentication"))
         .ok()
@@ -234,20 +234,20 @@ fn list(published: &BTreeMap<String, String>, key: &str) -> Option<Vec<String>> 
 
 /// Whether the path needs no authorization.
 fn is_always_allowed(patterns: &[String], path: &str) -> bool {
-    let path = bare(path);
-    patterns.iter().any(|pattern| match bare(pattern).strip_suffix('*') {
+    let path = trim_leading_slash(path);
+    patterns.iter().any(|pattern| match trim_leading_slash(pattern).strip_suffix('*') {
         Some(prefix) => path.starts_with(prefix),
-        None => path == bare(pattern),
+        None => path == trim_leading_slash(pattern),
     })
 }
 
 /// Strips a path's leading slash.
-fn bare(path: &str) -> &str {
+fn trim_leading_slash(path: &str) -> &str {
     path.strip_prefix('/').unwrap_or(path)
 }
 
 /// An error response in the Kubernetes API's format.
-fn failure(code: u16, reason: &str, message: &str) -> Page {
+fn status_response(code: u16, reason: &str, message: &str) -> EndpointResponse {
     let mut status = json!({
         "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
         "message": message, "reason": reason, "code": code,
@@ -255,7 +255,23 @@ fn failure(code: u16, reason: &str, message: &str) -> Page {
     if code == 403 {
         status["details"] = json!({});
     }
-    Page { status: code, ..Page::json(&status) }
+    EndpointResponse { status: code, ..EndpointResponse::json(&status) }
+}
+
+// === Deprecated aliases ===
+
+impl Guard {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `needs_cluster_config`")]
+    pub fn learns(&self) -> bool {
+        self.needs_cluster_config()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `apply_cluster_config`")]
+    pub fn learn(&self, data: &BTreeMap<String, String>) {
+        self.apply_cluster_config(data)
+    }
 }
 
 #[cfg(test)]
@@ -266,7 +282,7 @@ mod tests {
     #[test]
     fn always_allowed_paths_match_exactly_or_by_prefix() {
         let always_allowed = ["/livez", "readyz", "/debug/*"].map(str::to_owned);
-        for (path, is) in [
+        for (path, expected) in [
             ("/livez", true),
             ("/livez/ping", false),
             ("/readyz", true),
@@ -274,7 +290,7 @@ mod tests {
             ("/debug", false),
             ("/metrics", false),
         ] {
-            assert_eq!(is_always_allowed(&always_allowed, path), is, "{path}");
+            assert_eq!(is_always_allowed(&always_allowed, path), expected, "{path}");
         }
     }
 }

@@ -20,7 +20,7 @@ pub struct IdentityHeaders {
 impl IdentityHeaders {
     /// Whether a header of this name can carry identity.
     #[must_use]
-    pub fn reads(&self, header: &str) -> bool {
+    pub fn is_identity_header(&self, header: &str) -> bool {
         let mut names = self.username.iter().chain(&self.uid).chain(&self.groups);
         names.any(|name| header.eq_ignore_ascii_case(name))
             || self.extra_prefixes.iter().any(|prefix| strip_prefix_ignore_case(header, prefix).is_some())
@@ -71,20 +71,30 @@ pub fn decode_extra_key(encoded: &str) -> String {
     decoded.unwrap_or(lower)
 }
 
+// === Deprecated aliases ===
+
+impl IdentityHeaders {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `is_identity_header`")]
+    pub fn reads(&self, header: &str) -> bool {
+        self.is_identity_header(header)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     fn caller(extra_prefix: &str, headers: &[(&str, &str)]) -> Option<Caller> {
         let names = |name: &str| vec![name.to_owned()];
-        let reader = IdentityHeaders {
+        let config = IdentityHeaders {
             username: names("X-Remote-User"),
             uid: Vec::new(),
             groups: names("X-Remote-Group"),
             extra_prefixes: names(extra_prefix),
         };
         let headers = headers.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        reader.caller(&headers.collect::<Vec<_>>())
+        config.caller(&headers.collect::<Vec<_>>())
     }
 
     /// As upstream's `headerrequest`.

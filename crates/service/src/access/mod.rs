@@ -23,11 +23,11 @@ pub use guard::Guard;
 pub use headers::{IdentityHeaders, decode_extra_key, strip_prefix_ignore_case};
 
 /// The timeout of a review (upstream's default).
-const TIMEOUT: Duration = Duration::from_secs(10);
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
 /// The cache's capacity, so that random tokens cannot exhaust memory.
 const CACHE_CAPACITY: usize = 1024;
 /// As upstream, results for longer paths are not cached, since the caller chooses the path.
-const MAX_CACHED_PATH: usize = 10_000;
+const MAX_CACHED_PATH_LEN: usize = 10_000;
 /// The user name of a request without credentials.
 const ANONYMOUS: &str = "system:anonymous";
 /// The groups of authenticated and unauthenticated users.
@@ -49,7 +49,7 @@ pub struct Caller {
 
 /// The attributes of a request to authorize.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub enum Wish {
+pub enum RequestAttributes {
     /// A non-resource request.
     Path {
         /// The method, in lower case.
@@ -69,19 +69,19 @@ pub enum Wish {
 }
 
 /// The API server's response, or an error message.
-pub type Answer<'a, T> = BoxFuture<'a, Result<T, String>>;
+pub type ReviewFuture<'a, T> = BoxFuture<'a, Result<T, String>>;
 
 /// Token and access reviews, as served by the API server.
 pub trait Reviews: Send + Sync {
     /// Authenticates a token. Returns `None` if it is invalid.
-    fn caller<'a>(&'a self, token: &'a str) -> Answer<'a, Option<Caller>>;
+    fn caller<'a>(&'a self, token: &'a str) -> ReviewFuture<'a, Option<Caller>>;
     /// Whether the request is authorized.
-    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a Wish) -> Answer<'a, bool>;
+    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a RequestAttributes) -> ReviewFuture<'a, bool>;
 }
 
 /// The cache TTLs.
 #[derive(Debug, Clone, Copy)]
-pub struct Lives {
+pub struct CacheTtls {
     /// For token reviews.
     pub token: Duration,
     /// For allowed requests.
@@ -95,14 +95,14 @@ pub struct Lives {
 pub struct Access {
     tokens: Option<Arc<dyn Reviews>>,
     authorizer: Option<Arc<dyn Reviews>>,
-    ttls: Lives,
+    ttls: CacheTtls,
     cache: Arc<Mutex<ReviewCache>>,
 }
 
 #[derive(Default)]
 struct ReviewCache {
     tokens: HashMap<[u8; 32], (Instant, Option<Caller>)>,
-    decisions: HashMap<(Caller, Wish), (Instant, bool)>,
+    decisions: HashMap<(Caller, RequestAttributes), (Instant, bool)>,
 }
 
 // === impl Caller ===
@@ -141,17 +141,17 @@ impl Caller {
 /// Extracts the bearer token from an `Authorization` header: the text between the first space and the next.
 #[must_use]
 pub fn bearer(header: &str) -> Option<&str> {
-    let mut words = header.trim().split(' ');
-    let (scheme, token) = (words.next()?, words.next()?);
+    let mut parts = header.trim().split(' ');
+    let (scheme, token) = (parts.next()?, parts.next()?);
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
 }
 
-// === impl Wish ===
+// === impl RequestAttributes ===
 
-impl Wish {
+impl RequestAttributes {
     fn is_cacheable(&self) -> bool {
         match self {
-            Self::Path { verb, path } => verb.len() + path.len() < MAX_CACHED_PATH,
+            Self::Path { verb, path } => verb.len() + path.len() < MAX_CACHED_PATH_LEN,
             Self::Node { .. } => true,
         }
     }
@@ -160,10 +160,10 @@ impl Wish {
 // === impl Access ===
 
 impl Access {
-    /// `tokens` authenticates tokens, and `authorizer` authorizes requests. Without them, every token is invalid and every
-    /// request is denied.
+    /// `tokens` authenticates tokens, and `authorizer` authorizes requests. Without them, every token is invalid and
+    /// every request is denied.
     #[must_use]
-    pub fn new(tokens: Option<Arc<dyn Reviews>>, authorizer: Option<Arc<dyn Reviews>>, ttls: Lives) -> Self {
+    pub fn new(tokens: Option<Arc<dyn Reviews>>, authorizer: Option<Arc<dyn Reviews>>, ttls: CacheTtls) -> Self {
         Self { tokens, authorizer, ttls, cache: Arc::default() }
     }
 
@@ -187,11 +187,12 @@ impl Access {
     ///
     /// # Errors
     /// The review failed.
-    pub async fn allows(&self, caller: &Caller, attributes: &Wish) -> Result<bool, String> {
+    pub async fn allows(&self, caller: &Caller, attributes: &RequestAttributes) -> Result<bool, String> {
         let Some(authorizer) = &self.authorizer else { return Ok(false) };
         let key = (caller.clone(), attributes.clone());
         let ttl = |allowed: bool| if allowed { self.ttls.allowed } else { self.ttls.denied };
-        let cached = self.cache.lock().decisions.get(&key).filter(|(at, yes)| at.elapsed() < ttl(*yes)).copied();
+        let cached =
+            self.cache.lock().decisions.get(&key).filter(|(at, allowed)| at.elapsed() < ttl(*allowed)).copied();
         if let Some((_, allowed)) = cached {
             return Ok(allowed);
         }
@@ -208,9 +209,9 @@ impl Access {
     }
 }
 
-async fn with_timeout<T>(review: Answer<'_, T>) -> Result<T, String> {
-    let timed_out = |_| Err(format!("the API server did not respond within {TIMEOUT:?}"));
-    tokio::time::timeout(TIMEOUT, review).await.unwrap_or_else(timed_out)
+async fn with_timeout<T>(review: ReviewFuture<'_, T>) -> Result<T, String> {
+    let timed_out = |_| Err(format!("the API server did not respond within {REVIEW_TIMEOUT:?}"));
+    tokio::time::timeout(REVIEW_TIMEOUT, review).await.unwrap_or_else(timed_out)
 }
 
 fn insert_cached<K: Eq + Hash, V>(cache: &mut HashMap<K, (Instant, V)>, key: K, value: V) {
@@ -219,6 +220,20 @@ fn insert_cached<K: Eq + Hash, V>(cache: &mut HashMap<K, (Instant, V)>, key: K, 
     }
     cache.insert(key, (Instant::now(), value));
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `RequestAttributes`")]
+pub type Wish = RequestAttributes;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ReviewFuture`")]
+pub type Answer<'a, T> = ReviewFuture<'a, T>;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `CacheTtls`")]
+pub type Lives = CacheTtls;
 
 #[cfg(test)]
 mod tests {
@@ -232,8 +247,8 @@ mod tests {
         for header in ["Bearer abc", " bearer abc ", "Bearer abc def"] {
             assert_eq!(bearer(header), Some("abc"), "{header:?}");
         }
-        for none in ["Bearer", "Bearer ", "Bearer  abc", "Basic abc", ""] {
-            assert_eq!(bearer(none), None, "{none:?}");
+        for header in ["Bearer", "Bearer ", "Bearer  abc", "Basic abc", ""] {
+            assert_eq!(bearer(header), None, "{header:?}");
         }
     }
 
@@ -247,14 +262,14 @@ mod tests {
 
     /// Allows everything, and counts the reviews.
     #[derive(Default)]
-    struct Counting(AtomicUsize);
+    struct CountingReviews(AtomicUsize);
 
-    impl Reviews for Counting {
-        fn caller<'a>(&'a self, _token: &'a str) -> Answer<'a, Option<Caller>> {
+    impl Reviews for CountingReviews {
+        fn caller<'a>(&'a self, _token: &'a str) -> ReviewFuture<'a, Option<Caller>> {
             Box::pin(async { Ok(None) })
         }
 
-        fn allows<'a>(&'a self, _caller: &'a Caller, _wish: &'a Wish) -> Answer<'a, bool> {
+        fn allows<'a>(&'a self, _caller: &'a Caller, _attributes: &'a RequestAttributes) -> ReviewFuture<'a, bool> {
             self.0.fetch_add(1, Ordering::Relaxed);
             Box::pin(async { Ok(true) })
         }
@@ -263,11 +278,12 @@ mod tests {
     #[tokio::test]
     async fn decisions_are_cached_except_for_long_paths() {
         let minute = Duration::from_secs(60);
-        for (length, reviews) in [(100, 1), (MAX_CACHED_PATH, 2)] {
-            let api = Arc::new(Counting::default());
+        for (length, reviews) in [(100, 1), (MAX_CACHED_PATH_LEN, 2)] {
+            let api = Arc::new(CountingReviews::default());
             let authorizer: Arc<dyn Reviews> = api.clone();
-            let access = Access::new(None, Some(authorizer), Lives { token: minute, allowed: minute, denied: minute });
-            let attributes = Wish::Path { verb: "get".to_owned(), path: "/".repeat(length) };
+            let access =
+                Access::new(None, Some(authorizer), CacheTtls { token: minute, allowed: minute, denied: minute });
+            let attributes = RequestAttributes::Path { verb: "get".to_owned(), path: "/".repeat(length) };
             for _ in 0..2 {
                 assert_eq!(access.allows(&Caller::anonymous(), &attributes).await, Ok(true));
             }

@@ -1,7 +1,7 @@
 //! Messages from the streams, futures and timers that an actor holds in its own fields.
 //!
-//! Unlike those spawned into its context, they are polled in an order that the actor chooses, and replacing one cancels it
-//! at once.
+//! Unlike those spawned into its context, they are polled in an order that the actor chooses, and replacing one cancels
+//! it at once.
 
 use std::pin::{Pin, pin};
 use std::task::{self, Poll};

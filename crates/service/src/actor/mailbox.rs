@@ -17,8 +17,8 @@ use tracing::Span;
 pub(super) fn channel<A: Actor>(kind: &str) -> (Sender<A>, Mailbox<A>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let depth = metrics::gauge!("trireme_actor_mailbox_depth", "actor" => kind.to_owned());
-    let handling = metrics::histogram!("trireme_actor_handling_duration_seconds", "actor" => kind.to_owned());
-    (Sender { sender, depth }, Mailbox { receiver, handling })
+    let handling_duration = metrics::histogram!("trireme_actor_handling_duration_seconds", "actor" => kind.to_owned());
+    (Sender { sender, depth }, Mailbox { receiver, handling_duration })
 }
 
 pub(super) struct Sender<A: Actor> {
@@ -29,25 +29,27 @@ pub(super) struct Sender<A: Actor> {
 /// Delivers messages to the actor in whose context it is spawned.
 pub(super) struct Mailbox<A: Actor> {
     receiver: mpsc::UnboundedReceiver<Queued<A>>,
-    handling: Histogram,
+    handling_duration: Histogram,
 }
 
 struct Queued<A: Actor> {
     envelope: Envelope<A>,
     span: Span,
-    counted: Counted,
+    depth_guard: DepthGuard,
 }
 
 /// Counts a message in the depth gauge until it is handled or lost.
-struct Counted(Gauge);
+struct DepthGuard(Gauge);
 
 // === impl Sender ===
 
 impl<A: Actor> Sender<A> {
-    /// Enqueues a message with the current span. If the actor has exited, the message and its reply channel are dropped.
+    /// Enqueues a message with the current span. If the actor has exited, the message and its reply channel are
+    /// dropped.
     pub(super) fn push(&self, envelope: Envelope<A>) {
         self.depth.increment(1);
-        let _ = self.sender.send(Queued { envelope, span: Span::current(), counted: Counted(self.depth.clone()) });
+        let _ =
+            self.sender.send(Queued { envelope, span: Span::current(), depth_guard: DepthGuard(self.depth.clone()) });
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -63,21 +65,21 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for Mailbox<A> {
     fn poll(mut self: Pin<&mut Self>, actor: &mut A, context: &mut Context<A>, cx: &mut task::Context<'_>) -> Poll<()> {
         // After `Context::wait`, no message is handled until that future completes. actix then polls this one again.
         while !context.waiting() {
-            let Some(Queued { mut envelope, span, counted }) = task::ready!(self.receiver.poll_recv(cx)) else {
+            let Some(Queued { mut envelope, span, depth_guard }) = task::ready!(self.receiver.poll_recv(cx)) else {
                 return Poll::Ready(());
             };
-            drop(counted);
+            drop(depth_guard);
             let started = Instant::now();
             span.in_scope(|| envelope.handle(actor, context));
-            self.handling.record(started.elapsed());
+            self.handling_duration.record(started.elapsed());
         }
         Poll::Pending
     }
 }
 
-// === impl Counted ===
+// === impl DepthGuard ===
 
-impl Drop for Counted {
+impl Drop for DepthGuard {
     fn drop(&mut self) {
         self.0.decrement(1);
     }

@@ -1,8 +1,8 @@
 //! Supervised actors.
 //!
 //! A plain actix actor and its address are lost when a handler panics. Here a factory recreates the actor, immediately
-//! the first time and then with backoff, behind a stable [`Address`]. The message that caused the panic and those in the
-//! mailbox fail with [`ActorError::Restarted`], and later ones reach the new actor.
+//! the first time and then with backoff, behind a stable [`Address`]. The message that caused the panic and those in
+//! the mailbox fail with [`ActorError::Restarted`], and later ones reach the new actor.
 //!
 //! A mailbox is bounded by the number of messages that await a response. A handler runs in the span that was current
 //! when its message was sent; a future that it returns joins that trace with `in_current_span`.
@@ -37,7 +37,7 @@ pub enum ActorError {
     #[error("mailbox is full")]
     Full,
     /// The actor exited before responding; it may have acted on the message.
-    #[error("actor was restarted while it had the message")]
+    #[error("actor was restarted before it responded")]
     Restarted,
     /// The actor is restarting.
     #[error("actor is being restarted")]
@@ -79,8 +79,8 @@ where
     supervise(Pool::Shared, name.clone(), name, factory, limits)
 }
 
-/// Starts an actor that renews a lease. Such actors have a thread to themselves, so that a slow handler of another, such
-/// as an informer that applies a large list, cannot make the lease expire.
+/// Starts an actor that renews a lease. Such actors have a thread to themselves, so that a slow handler of another,
+/// such as an informer that applies a large list, cannot make the lease expire.
 pub fn spawn_heartbeat<A, F>(name: String, factory: F) -> Address<A>
 where
     A: Actor<Context = Context<A>>,
@@ -135,7 +135,7 @@ where
         let generation = self.enqueue(Envelope::new(message, Some(reply))).await?;
         match response.await {
             Ok(response) => Ok(response),
-            Err(_) => Err(self.why_dropped(generation).await),
+            Err(_) => Err(self.drop_reason(generation).await),
         }
     }
 
@@ -200,7 +200,7 @@ where
     /// Determines why the actor of generation `sent_to` dropped a message. A panicking handler drops its message just
     /// before the actor exits, so a sender notified immediately would send its next message to the dying actor. (If the
     /// actor survives, it merely dropped a response.)
-    async fn why_dropped(&self, sent_to: u64) -> ActorError {
+    async fn drop_reason(&self, sent_to: u64) -> ActorError {
         let mut receiver = self.state.clone();
         let exited =
             receiver.wait_for(|state| !matches!(state, State::Running { generation, .. } if *generation == sent_to));

@@ -39,7 +39,7 @@ impl<A: Actor<Context = Context<A>>, F: Fn() -> A> Supervisor<A, F> {
             metrics::counter!("trireme_actor_restarts_total", "actor" => self.name.clone()).increment(1);
             tracing::error!(actor = self.name, "actor panicked; restarting it: {panic}");
             tokio::select! {
-                () = tokio::time::sleep(backoff.after(started.elapsed())) => {}
+                () = tokio::time::sleep(backoff.next_delay(started.elapsed())) => {}
                 () = self.stop_requested() => break,
             }
         }

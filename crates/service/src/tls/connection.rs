@@ -84,7 +84,7 @@ pub fn incoming(listener: TcpListener, tls: Option<Arc<ServerConfig>>) -> Incomi
             }
             handshakes.spawn(async move {
                 match tokio::time::timeout(HANDSHAKE_TIMEOUT, accept(stream, remote, tls)).await {
-                    // The server may be gone by now.
+                    // The server may have shut down by now.
                     Ok(Ok(connection)) => drop(sender.send(Ok(connection)).await),
                     Ok(Err(error)) => tracing::debug!(%remote, %error, "TLS handshake failed"),
                     Err(_) => tracing::debug!(%remote, "TLS handshake timed out"),
@@ -122,28 +122,28 @@ async fn accept(stream: TcpStream, remote: SocketAddr, tls: Option<Arc<ServerCon
 /// # Errors
 /// The address or name is malformed, or the address is `https` and there is no TLS configuration.
 pub fn channel(address: &str, tls: Option<Arc<ClientConfig>>, name: Option<&str>) -> Result<Channel, Error> {
-    let bad = |reason: String| Error::Address { address: address.to_owned(), reason };
+    let invalid = |reason: String| Error::Address { address: address.to_owned(), reason };
     let with_scheme = if address.contains("://") {
         address.to_owned()
     } else {
         format!("{}://{address}", if tls.is_some() { "https" } else { "http" })
     };
     let uri: Uri =
-        with_scheme.parse().map_err(|error: tonic::codegen::http::uri::InvalidUri| bad(error.to_string()))?;
-    let host = uri.host().ok_or_else(|| bad("has no host".to_owned()))?.trim_matches(['[', ']']).to_owned();
+        with_scheme.parse().map_err(|error: tonic::codegen::http::uri::InvalidUri| invalid(error.to_string()))?;
+    let host = uri.host().ok_or_else(|| invalid("has no host".to_owned()))?.trim_matches(['[', ']']).to_owned();
     let secure = uri.scheme_str() == Some("https");
     let port = uri.port_u16().unwrap_or(if secure { 443 } else { 80 });
     let tls = if secure {
-        let config = tls.ok_or_else(|| bad("is https, but there is no CA to trust".to_owned()))?;
+        let config = tls.ok_or_else(|| invalid("is https, but there is no CA to trust".to_owned()))?;
         let name = name.unwrap_or(&host).to_owned();
-        let name = ServerName::try_from(name).map_err(|error| bad(error.to_string()))?;
+        let name = ServerName::try_from(name).map_err(|error| invalid(error.to_string()))?;
         Some((TlsConnector::from(config), name))
     } else {
         None
     };
     // The connector handles TLS, so tonic sees plain HTTP.
     let endpoint = Endpoint::from_shared(format!("http://{}", uri.authority().map_or(host.as_str(), |a| a.as_str())))
-        .map_err(|error| bad(error.to_string()))?
+        .map_err(|error| invalid(error.to_string()))?
         .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE)
         .keep_alive_timeout(KEEPALIVE)

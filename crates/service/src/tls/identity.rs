@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
-use super::reload::{Reloading, inline, read};
+use super::reload::{Reloading, inline_path, read};
 use super::{Peer, provider};
 use crate::Error;
 
@@ -38,7 +38,7 @@ impl Identity {
     /// The data is malformed, or the key does not match the certificate.
     pub fn from_pem(cert: &[u8], key: &[u8]) -> Result<Self, Error> {
         let (cert, key) = (cert.to_vec(), key.to_vec());
-        let key = Reloading::new(Vec::new(), move || certified_key(&inline(), &cert, &inline(), &key))?;
+        let key = Reloading::new(Vec::new(), move || certified_key(&inline_path(), &cert, &inline_path(), &key))?;
         Ok(Self { key })
     }
 
@@ -49,7 +49,7 @@ impl Identity {
     pub fn self_signed(names: &[&str]) -> Result<Self, Error> {
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
         let generated = rcgen::generate_simple_self_signed(names)
-            .map_err(|error| Error::Certificate(format!("failed to generate a self-signed one: {error}")))?;
+            .map_err(|error| Error::Certificate(format!("failed to generate a self-signed certificate: {error}")))?;
         Self::from_pem(generated.cert.pem().as_bytes(), generated.signing_key.serialize_pem().as_bytes())
     }
 
@@ -73,16 +73,16 @@ impl Identity {
 }
 
 fn certified_key(cert_path: &Path, cert: &[u8], key_path: &Path, key: &[u8]) -> Result<CertifiedKey, Error> {
-    let bad = |path: &Path, reason: String| Error::Content { path: path.to_owned(), reason };
+    let invalid = |path: &Path, reason: String| Error::Content { path: path.to_owned(), reason };
     let chain: Vec<CertificateDer<'static>> = CertificateDer::pem_slice_iter(cert)
         .collect::<Result<_, _>>()
-        .map_err(|error| bad(cert_path, format!("no PEM certificate: {error}")))?;
+        .map_err(|error| invalid(cert_path, format!("no PEM certificate: {error}")))?;
     if chain.is_empty() {
-        return Err(bad(cert_path, "holds no PEM certificate".to_owned()));
+        return Err(invalid(cert_path, "holds no PEM certificate".to_owned()));
     }
-    let key =
-        PrivateKeyDer::from_pem_slice(key).map_err(|error| bad(key_path, format!("no PEM private key: {error}")))?;
-    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| bad(key_path, error.to_string()))
+    let key = PrivateKeyDer::from_pem_slice(key)
+        .map_err(|error| invalid(key_path, format!("no PEM private key: {error}")))?;
+    CertifiedKey::from_der(chain, key, &provider()).map_err(|error| invalid(key_path, error.to_string()))
 }
 
 struct Resolver(Arc<Reloading<CertifiedKey>>);

@@ -1,6 +1,6 @@
 //! TLS for servers and clients, with certificates and CAs that are reloaded when their files change.
 
-mod authorities;
+mod ca_bundle;
 mod connection;
 mod https;
 mod identity;
@@ -14,14 +14,14 @@ use rustls::client::danger::ServerCertVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::{ClientConfig, ServerConfig};
 
-pub use authorities::{Authorities, any_client, any_server};
+pub use ca_bundle::{CaBundle, any_client, any_server};
 pub use connection::{ConnectInfo, Connection, Incoming, channel, incoming};
 pub use https::{Https, HttpsConnector};
 pub use identity::Identity;
 pub use peer::Peer;
 pub use reload::Reloading;
 pub use rustls::pki_types::CertificateDer;
-pub use verify::{ServerJudge, server_verifier};
+pub use verify::{ServerTrustPolicy, server_verifier};
 
 use crate::Error;
 
@@ -38,38 +38,38 @@ pub enum ClientAuth {
     /// A certificate is requested but not verified. The handler verifies it, so that it can respond with a proper 401.
     Request,
     /// A certificate is optional, but must be signed by these CAs.
-    Optional(Authorities),
+    Optional(CaBundle),
     /// A certificate signed by these CAs is required.
-    Required(Authorities),
+    Required(CaBundle),
 }
 
 /// Builds a server configuration.
 ///
 /// # Errors
 /// The identity or the CAs are unusable.
-pub fn server_config(identity: &Identity, clients: &ClientAuth, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
+pub fn server_config(identity: &Identity, client_auth: &ClientAuth, alpn: &[&str]) -> Result<Arc<ServerConfig>, Error> {
     let builder = ServerConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    let mut config = match clients {
+    let mut config = match client_auth {
         ClientAuth::None => builder.with_no_client_auth(),
         ClientAuth::Request => builder.with_client_cert_verifier(any_client()),
-        ClientAuth::Optional(authorities) => builder.with_client_cert_verifier(authorities.client_verifier(false)),
-        ClientAuth::Required(authorities) => builder.with_client_cert_verifier(authorities.client_verifier(true)),
+        ClientAuth::Optional(ca_bundle) => builder.with_client_cert_verifier(ca_bundle.client_verifier(false)),
+        ClientAuth::Required(ca_bundle) => builder.with_client_cert_verifier(ca_bundle.client_verifier(true)),
     }
     .with_cert_resolver(identity.server_resolver());
     config.alpn_protocols = protocols(alpn);
     Ok(Arc::new(config))
 }
 
-/// Builds a client configuration that trusts `authorities`, and presents `identity` on request.
+/// Builds a client configuration that trusts `ca_bundle`, and presents `identity` on request.
 ///
 /// # Errors
 /// Either is unusable.
 pub fn client_config(
-    authorities: &Authorities,
+    ca_bundle: &CaBundle,
     identity: Option<&Identity>,
     alpn: &[&str],
 ) -> Result<Arc<ClientConfig>, Error> {
-    client_config_with(authorities.server_verifier(), identity, alpn)
+    client_config_with(ca_bundle.server_verifier(), identity, alpn)
 }
 
 /// Builds a client configuration that trusts any server. Only for Kubernetes' `insecure-skip-tls-verify`.
@@ -110,3 +110,8 @@ pub fn provider() -> Arc<CryptoProvider> {
 fn protocols(alpn: &[&str]) -> Vec<Vec<u8>> {
     alpn.iter().map(|name| name.as_bytes().to_vec()).collect()
 }
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use {ca_bundle::Authorities, verify::ServerJudge};

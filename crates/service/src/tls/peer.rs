@@ -20,7 +20,7 @@ const UID: &str = "1.3.6.1.4.1.57683.2";
 pub struct Peer {
     /// The last CN; empty if there is none.
     pub common_name: String,
-    /// Each O.
+    /// The organizations (O).
     pub organizations: Vec<String>,
     /// The user id, if the subject has one.
     pub uid: Option<String>,
@@ -39,7 +39,7 @@ impl Peer {
         let (_, parsed) = X509Certificate::from_der(cert).map_err(|error| Error::Certificate(error.to_string()))?;
         let (mut common_name, mut organizations, mut uids) = (String::new(), Vec::new(), Vec::new());
         for attribute in parsed.subject().iter_attributes() {
-            let text = text(attribute.attr_value())
+            let text = decode_string(attribute.attr_value())
                 .ok_or_else(|| Error::Certificate("the subject contains an invalid string".to_owned()))?;
             match attribute.attr_type().to_id_string().as_str() {
                 COMMON_NAME => common_name = text,
@@ -62,7 +62,7 @@ impl Peer {
 }
 
 /// Decodes an attribute's string according to its type.
-fn text(value: &Any<'_>) -> Option<String> {
+fn decode_string(value: &Any<'_>) -> Option<String> {
     if value.header.constructed() {
         return None;
     }
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     /// A certificate with these subject attributes.
-    fn with(subject: Vec<(DnType, DnValue)>) -> CertificateDer<'static> {
+    fn cert_with(subject: Vec<(DnType, DnValue)>) -> CertificateDer<'static> {
         let mut params = CertificateParams::default();
         params.distinguished_name = rcgen::DistinguishedName::new();
         subject.into_iter().for_each(|(ty, value)| params.distinguished_name.push(ty, value));
@@ -113,7 +113,7 @@ mod tests {
 
     /// Replaces bytes in the subject with others of the same length. This breaks the signature, which the parser does
     /// not check.
-    fn changed(certificate: &CertificateDer<'_>, from: &[u8], to: &[u8]) -> CertificateDer<'static> {
+    fn replace_bytes(certificate: &CertificateDer<'_>, from: &[u8], to: &[u8]) -> CertificateDer<'static> {
         let mut der = certificate.to_vec();
         let at = der.windows(from.len()).rposition(|window| window == from).unwrap();
         der.get_mut(at..at + to.len()).unwrap().copy_from_slice(to);
@@ -121,42 +121,42 @@ mod tests {
     }
 
     #[test]
-    fn the_last_common_name_counts() {
+    fn the_last_common_name_wins() {
         // rcgen allows one attribute of each type, so turn the country into a second common name.
-        let two = with(vec![(DnType::CommonName, utf8("alice")), (DnType::CountryName, utf8("admin"))]);
-        let two = changed(&two, &[0x55, 4, 6], &[0x55, 4, 3]);
-        assert_eq!(Peer::from_certificate(&two).unwrap().common_name, "admin");
+        let cert = cert_with(vec![(DnType::CommonName, utf8("alice")), (DnType::CountryName, utf8("admin"))]);
+        let cert = replace_bytes(&cert, &[0x55, 4, 6], &[0x55, 4, 3]);
+        assert_eq!(Peer::from_certificate(&cert).unwrap().common_name, "admin");
     }
 
     #[test]
     fn strings_are_decoded_by_type() {
         let name =
-            |value: DnValue| Peer::from_certificate(&with(vec![(DnType::CommonName, value)])).unwrap().common_name;
+            |value: DnValue| Peer::from_certificate(&cert_with(vec![(DnType::CommonName, value)])).unwrap().common_name;
         assert_eq!(name(utf8("zoë")), "zoë");
         assert_eq!(name(DnValue::PrintableString(PrintableString::try_from("a b").unwrap())), "a b");
         assert_eq!(name(DnValue::BmpString(BmpString::try_from("zoë").unwrap())), "zoë");
-        let latin = with(vec![(DnType::CommonName, utf8("zoe"))]);
-        let latin = changed(&latin, &[12, 3, b'z', b'o', b'e'], &[20, 3, b'z', b'o', 0xeb]);
+        let latin = cert_with(vec![(DnType::CommonName, utf8("zoe"))]);
+        let latin = replace_bytes(&latin, &[12, 3, b'z', b'o', b'e'], &[20, 3, b'z', b'o', 0xeb]);
         assert_eq!(Peer::from_certificate(&latin).unwrap().common_name, "zoë");
     }
 
     #[test]
     fn an_invalid_subject_string_is_rejected() {
-        let good = with(vec![(DnType::CommonName, utf8("alice")), (DnType::OrganizationName, utf8("ops"))]);
-        let bad = changed(&good, b"ops", &[b'o', 0xff, b's']);
+        let good = cert_with(vec![(DnType::CommonName, utf8("alice")), (DnType::OrganizationName, utf8("ops"))]);
+        let bad = replace_bytes(&good, b"ops", &[b'o', 0xff, b's']);
         assert!(Peer::from_certificate(&good).is_ok() && Peer::from_certificate(&bad).is_err());
         // An integer instead of a string.
-        assert!(Peer::from_certificate(&changed(&good, &[12, 3], &[2, 3])).is_err());
+        assert!(Peer::from_certificate(&replace_bytes(&good, &[12, 3], &[2, 3])).is_err());
     }
 
     #[test]
     fn the_uid_must_be_unique_and_not_empty() {
         let id = |last: u64| DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57683, last]);
-        let one = with(vec![(DnType::CommonName, utf8("a")), (id(2), utf8("u"))]);
-        assert_eq!(Peer::from_certificate(&one).unwrap().uid.as_deref(), Some("u"));
-        assert!(Peer::from_certificate(&with(vec![(id(2), utf8(""))])).is_err());
-        let two = with(vec![(id(2), utf8("u")), (id(3), utf8("v"))]);
+        let single_uid = cert_with(vec![(DnType::CommonName, utf8("a")), (id(2), utf8("u"))]);
+        assert_eq!(Peer::from_certificate(&single_uid).unwrap().uid.as_deref(), Some("u"));
+        assert!(Peer::from_certificate(&cert_with(vec![(id(2), utf8(""))])).is_err());
+        let two_uids = cert_with(vec![(id(2), utf8("u")), (id(3), utf8("v"))]);
         let oid = |last: u8| [0x2b, 6, 1, 4, 1, 0x83, 0xc2, 0x53, last];
-        assert!(Peer::from_certificate(&changed(&two, &oid(3), &oid(2))).is_err());
+        assert!(Peer::from_certificate(&replace_bytes(&two_uids, &oid(3), &oid(2))).is_err());
     }
 }

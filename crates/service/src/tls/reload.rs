@@ -15,12 +15,12 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A value built from files. Clones share it.
 pub struct Reloading<T> {
     value: ArcSwap<T>,
-    make: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
+    load: Box<dyn Fn() -> Result<T, Error> + Send + Sync>,
     files: Vec<PathBuf>,
-    seen: Mutex<Seen>,
+    last_check: Mutex<LastCheck>,
 }
 
-struct Seen {
+struct LastCheck {
     at: Instant,
     stamps: Vec<Option<(SystemTime, u64)>>,
 }
@@ -29,15 +29,15 @@ impl<T> Reloading<T> {
     /// Builds the value from `files`. With an empty list it never changes.
     ///
     /// # Errors
-    /// Those of `make`.
+    /// Returns the error of `load`.
     pub fn new(
         files: Vec<PathBuf>,
-        make: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
+        load: impl Fn() -> Result<T, Error> + Send + Sync + 'static,
     ) -> Result<Arc<Self>, Error> {
         // Take the stamps before building the value, so that a change in between is detected.
-        let seen = Mutex::new(Seen { at: Instant::now(), stamps: stamps(&files) });
-        let value = ArcSwap::from_pointee(make()?);
-        Ok(Arc::new(Self { value, make: Box::new(make), files, seen }))
+        let last_check = Mutex::new(LastCheck { at: Instant::now(), stamps: stamps(&files) });
+        let value = ArcSwap::from_pointee(load()?);
+        Ok(Arc::new(Self { value, load: Box::new(load), files, last_check }))
     }
 
     /// Returns the value for the current files, or the last good one while they are invalid.
@@ -51,20 +51,20 @@ impl<T> Reloading<T> {
 
     fn refresh(&self) {
         // One caller checks the files; the others use the current value.
-        let Some(mut seen) = self.seen.try_lock() else { return };
-        if seen.at.elapsed() < CHECK_INTERVAL {
+        let Some(mut last_check) = self.last_check.try_lock() else { return };
+        if last_check.at.elapsed() < CHECK_INTERVAL {
             return;
         }
-        seen.at = Instant::now();
+        last_check.at = Instant::now();
         let stamps = stamps(&self.files);
-        if stamps == seen.stamps {
+        if stamps == last_check.stamps {
             return;
         }
-        match (self.make)() {
+        match (self.load)() {
             Ok(value) => {
                 tracing::info!(file = %self.files[0].display(), "reloaded certificate files");
                 self.value.store(Arc::new(value));
-                seen.stamps = stamps;
+                last_check.stamps = stamps;
             }
             // The files may be partly written. Keep the old stamps, so that the next check retries.
             Err(error) => tracing::warn!(%error, "failed to reload certificate files; keeping the previous ones"),
@@ -88,7 +88,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, Error> {
 }
 
 /// The placeholder path for inline data in error messages.
-pub(super) fn inline() -> PathBuf {
+pub(super) fn inline_path() -> PathBuf {
     PathBuf::from("<inline>")
 }
 
@@ -103,12 +103,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn half_written_files_leave_the_last_good_value() {
+    async fn partly_written_files_keep_the_last_good_value() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("number");
         std::fs::write(&file, "1").unwrap();
-        let read = Arc::new(AtomicUsize::new(0));
-        let (source, count) = (file.clone(), Arc::clone(&read));
+        let loads = Arc::new(AtomicUsize::new(0));
+        let (source, count) = (file.clone(), Arc::clone(&loads));
         let number = Reloading::new(vec![file.clone()], move || {
             count.fetch_add(1, Ordering::SeqCst);
             let text = std::fs::read_to_string(&source).unwrap();
@@ -116,9 +116,9 @@ mod tests {
         });
         let number = number.unwrap();
         std::fs::write(&file, "half").unwrap();
-        // The file is reloaded again although it appears unchanged, since its stamps are not conclusive.
+        // The reload is retried although the file has not changed again, since a failure keeps the old stamps.
         for attempt in 2..4 {
-            poll::holds("another reload attempt", || *number.get() == 1 && read.load(Ordering::SeqCst) == attempt)
+            poll::holds("another reload attempt", || *number.get() == 1 && loads.load(Ordering::SeqCst) == attempt)
                 .await
                 .unwrap();
         }

@@ -12,7 +12,7 @@ use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use super::provider;
 
 /// Decides which servers are trusted.
-pub trait ServerJudge: Send + Sync + 'static {
+pub trait ServerTrustPolicy: Send + Sync + 'static {
     /// Verifies the certificate that the named server presented.
     ///
     /// # Errors
@@ -32,7 +32,7 @@ pub(super) trait ClientTrustPolicy: Send + Sync + 'static {
     fn is_mandatory(&self) -> bool;
 
     /// Verifies the certificate that a client presented.
-    fn judge(
+    fn verify(
         &self,
         cert: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -48,7 +48,7 @@ struct Verifier<J> {
 
 /// A rustls verifier that accepts the servers that `policy` trusts.
 #[must_use]
-pub fn server_verifier(policy: impl ServerJudge) -> Arc<dyn ServerCertVerifier> {
+pub fn server_verifier(policy: impl ServerTrustPolicy) -> Arc<dyn ServerCertVerifier> {
     Arc::new(Verifier { policy, provider: provider() })
 }
 
@@ -83,7 +83,7 @@ impl<J> Verifier<J> {
     }
 }
 
-impl<J: ServerJudge> ServerCertVerifier for Verifier<J> {
+impl<J: ServerTrustPolicy> ServerCertVerifier for Verifier<J> {
     fn verify_server_cert(
         &self,
         cert: &CertificateDer<'_>,
@@ -134,7 +134,7 @@ impl<J: ClientTrustPolicy> ClientCertVerifier for Verifier<J> {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.policy.judge(cert, intermediates, now).map(|()| ClientCertVerified::assertion())
+        self.policy.verify(cert, intermediates, now).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -165,3 +165,8 @@ impl<J> fmt::Debug for Verifier<J> {
         f.write_str("Verifier")
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+pub use self::ServerTrustPolicy as ServerJudge;

@@ -35,7 +35,7 @@ struct Panic;
 /// Blocks the actor until the gate opens.
 #[derive(Message)]
 #[rtype(result = "()")]
-struct Hold;
+struct Block;
 
 #[derive(Message)]
 #[rtype(result = "()")]
@@ -52,8 +52,8 @@ impl Actor for Counter {
 impl Handler<Add> for Counter {
     type Result = u64;
 
-    fn handle(&mut self, Add(more): Add, _: &mut Self::Context) -> u64 {
-        self.count += more;
+    fn handle(&mut self, Add(amount): Add, _: &mut Self::Context) -> u64 {
+        self.count += amount;
         self.count
     }
 }
@@ -66,10 +66,10 @@ impl Handler<Panic> for Counter {
     }
 }
 
-impl Handler<Hold> for Counter {
+impl Handler<Block> for Counter {
     type Result = ();
 
-    fn handle(&mut self, _: Hold, context: &mut Self::Context) {
+    fn handle(&mut self, _: Block, context: &mut Self::Context) {
         let counts = Arc::clone(&self.counts);
         context.wait(async move { counts.gate.notified().await }.into_actor(self));
     }
@@ -88,11 +88,11 @@ impl Handler<Slow> for Counter {
 fn counter(limits: Limits) -> (Address<Counter>, Arc<Counts>) {
     let counts = Arc::new(Counts::default());
     let shared = Arc::clone(&counts);
-    let make = move || {
+    let factory = move || {
         shared.created.fetch_add(1, Ordering::SeqCst);
         Counter { count: 0, counts: Arc::clone(&shared) }
     };
-    (actor::spawn("counter", make, limits), counts)
+    (actor::spawn("counter", factory, limits), counts)
 }
 
 #[tokio::test]
@@ -126,11 +126,11 @@ async fn a_future_in_flight_is_lost_with_its_actor() {
 #[tokio::test]
 async fn a_mailbox_is_bounded() {
     let (address, counts) = counter(Limits { mailbox: 4, ..Limits::default() });
-    address.send(Hold).await.unwrap();
-    let mut taken = 0;
+    address.send(Block).await.unwrap();
+    let mut accepted = 0;
     while address.try_send(Add(1)).is_ok() {
-        taken += 1;
-        assert!(taken < 100, "the mailbox takes any number");
+        accepted += 1;
+        assert!(accepted < 100, "the mailbox is unbounded");
     }
     assert_eq!(address.try_send(Add(1)), Err(ActorError::Full));
     // `send` waits for room.
@@ -140,7 +140,7 @@ async fn a_mailbox_is_bounded() {
     });
     counts.gate.notify_one();
     assert_eq!(timeout(TIMEOUT, waiting).await.unwrap().unwrap(), Ok(5));
-    assert_eq!(taken, 4);
+    assert_eq!(accepted, 4);
 }
 
 #[tokio::test]
@@ -159,7 +159,7 @@ async fn an_actor_stops_when_its_last_address_is_dropped() {
     let (address, counts) = counter(Limits::default());
     address.send(Add(1)).await.unwrap();
     drop(address);
-    poll::holds("it is stopped", || counts.stopped.load(Ordering::SeqCst) == 1).await.unwrap();
+    poll::holds("the actor has stopped", || counts.stopped.load(Ordering::SeqCst) == 1).await.unwrap();
 }
 
 #[tokio::test]
@@ -197,15 +197,15 @@ impl Handler<CurrentTrace> for Counter {
 #[tokio::test]
 async fn messages_carry_the_trace_context_and_are_measured() {
     let _telemetry = trireme_telemetry::init(Settings::new("test")).unwrap();
-    let create = || Counter { count: 0, counts: Arc::default() };
-    let address = actor::spawn_instance("measured", "one", create, Limits::default());
+    let factory = || Counter { count: 0, counts: Arc::default() };
+    let address = actor::spawn_instance("measured", "one", factory, Limits::default());
     let span = trireme_telemetry::start("request", Parent::Root, &[]);
     let sent = span.trace_parent().unwrap();
     assert_eq!(address.send(CurrentTrace).instrument(span).await, Ok(Some(sent)));
     assert_eq!(address.send(CurrentTrace).await, Ok(None));
 
     let exported = |line: &str| trireme_telemetry::metrics_text().lines().any(|exported| exported == line);
-    address.send(Hold).await.unwrap();
+    address.send(Block).await.unwrap();
     address.try_send(Add(1)).unwrap();
     address.try_send(Add(1)).unwrap();
     assert!(exported(r#"trireme_actor_mailbox_depth{actor="measured"} 2"#));

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use tokio::net::TcpStream;
-use trireme_service::access::{Answer, Caller, Guard, Reviews, Wish};
+use trireme_service::access::{Caller, Guard, RequestAttributes, ReviewFuture, Reviews};
 use trireme_service::tls::{self, Identity};
 use trireme_service::{CommonArgs, Context, ServingArgs};
 
@@ -20,10 +20,10 @@ struct Flags {
 }
 
 /// A fake API server where a token is its user's name, and alice may read metrics.
-struct Api;
+struct FakeReviews;
 
-impl Reviews for Api {
-    fn caller<'a>(&'a self, token: &'a str) -> Answer<'a, Option<Caller>> {
+impl Reviews for FakeReviews {
+    fn caller<'a>(&'a self, token: &'a str) -> ReviewFuture<'a, Option<Caller>> {
         Box::pin(async move {
             match token {
                 "alice" | "bob" => Ok(Some(Caller { name: token.to_owned(), ..Caller::default() })),
@@ -33,22 +33,23 @@ impl Reviews for Api {
         })
     }
 
-    fn allows<'a>(&'a self, caller: &'a Caller, wish: &'a Wish) -> Answer<'a, bool> {
-        let metrics = Wish::Path { verb: "get".to_owned(), path: "/metrics".to_owned() };
-        Box::pin(async move { Ok(caller.name == "alice" && *wish == metrics) })
+    fn allows<'a>(&'a self, caller: &'a Caller, attributes: &'a RequestAttributes) -> ReviewFuture<'a, bool> {
+        let metrics = RequestAttributes::Path { verb: "get".to_owned(), path: "/metrics".to_owned() };
+        Box::pin(async move { Ok(caller.name == "alice" && *attributes == metrics) })
     }
 }
 
 /// As with kubeadm, no serving certificate is given.
 async fn serve(flags: &[&str]) -> (Context, Guard, SocketAddr) {
-    let given = ["x", "--bind-address=127.0.0.1", "--authentication-kubeconfig=/c", "--authorization-kubeconfig=/c"];
-    let args = Flags::parse_from(given.iter().chain(flags)).serving;
-    let api: Arc<dyn Reviews> = Arc::new(Api);
+    let base_flags =
+        ["x", "--bind-address=127.0.0.1", "--authentication-kubeconfig=/c", "--authorization-kubeconfig=/c"];
+    let args = Flags::parse_from(base_flags.iter().chain(flags)).serving;
+    let api: Arc<dyn Reviews> = Arc::new(FakeReviews);
     let guard = Guard::new(&args, Some(api.clone()), Some(api)).unwrap();
     // Use an ephemeral port.
     let common = CommonArgs { health_bind_address: Some("127.0.0.1:0".to_owned()), ..CommonArgs::default() };
     let context = Context::new("test", common);
-    let address = context.serve_secure_pages(&args, 10259, Some(guard.clone())).await.unwrap().unwrap();
+    let address = context.serve_secure_endpoints(&args, 10259, Some(guard.clone())).await.unwrap().unwrap();
     (context, guard, address)
 }
 
@@ -58,13 +59,13 @@ async fn request_as(address: SocketAddr, identity: Option<&Identity>, headers: &
     let stream = TcpStream::connect(address).await.unwrap();
     let connector = tokio_rustls::TlsConnector::from(config);
     let stream = connector.connect("localhost".try_into().unwrap(), stream).await.unwrap();
-    crate::page::send_request(stream, path, headers).await
+    crate::endpoints::send_request(stream, path, headers).await
 }
 
 #[tokio::test]
 async fn metrics_need_authorization_and_health_does_not() {
     let (_context, _, address) = serve(&[]).await;
-    let with = async |token: &str, path: &str| {
+    let status_for = async |token: &str, path: &str| {
         request_as(address, None, &format!("authorization: Bearer {token}\r\n"), path).await.0
     };
     for path in ["/livez", "/readyz", "/healthz"] {
@@ -74,9 +75,9 @@ async fn metrics_need_authorization_and_health_does_not() {
     let status: serde_json::Value = serde_json::from_str(&body).unwrap();
     assert_eq!((code, status["reason"].as_str()), (403, Some("Forbidden")));
     assert_eq!(status["message"], "forbidden: User \"system:anonymous\" cannot get path \"/metrics\"");
-    assert_eq!((with("alice", "/metrics").await, with("alice", "/debug/spans").await), (200, 403));
-    assert_eq!((with("bob", "/metrics").await, with("bob", "/livez").await), (403, 200));
-    assert_eq!((with("stolen", "/metrics").await, with("unlucky", "/metrics").await), (401, 401));
+    assert_eq!((status_for("alice", "/metrics").await, status_for("alice", "/debug/spans").await), (200, 403));
+    assert_eq!((status_for("bob", "/metrics").await, status_for("bob", "/livez").await), (403, 200));
+    assert_eq!((status_for("stolen", "/metrics").await, status_for("unlucky", "/metrics").await), (401, 401));
 }
 
 #[tokio::test]
@@ -87,11 +88,12 @@ async fn certificates_and_front_proxies_authenticate() {
         std::fs::write(dir.path().join(name), &ca.pem).unwrap();
         dir.path().join(name).display().to_string()
     };
-    let clients = format!("--client-ca-file={}", write("ca.crt", &trusted));
-    let proxies = format!("--requestheader-client-ca-file={}", write("front.crt", &front));
+    let client_ca_flag = format!("--client-ca-file={}", write("ca.crt", &trusted));
+    let proxy_ca_flag = format!("--requestheader-client-ca-file={}", write("front.crt", &front));
     let (_context, guard, address) =
-        serve(&[clients.as_str(), proxies.as_str(), "--requestheader-allowed-names=front-proxy-client"]).await;
-    assert!(!guard.learns());
+        serve(&[client_ca_flag.as_str(), proxy_ca_flag.as_str(), "--requestheader-allowed-names=front-proxy-client"])
+            .await;
+    assert!(!guard.needs_cluster_config());
     let metrics =
         async |identity: &Identity, headers: &str| request_as(address, Some(identity), headers, "/metrics").await.0;
     assert_eq!(metrics(&trusted.identity("alice"), "").await, 200);
@@ -111,10 +113,10 @@ async fn the_client_ca_is_read_from_the_cluster() {
     let trusted = Ca::new("ours");
     let (_context, guard, address) = serve(&[]).await;
     let alice = trusted.identity("alice");
-    assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 403, "her CA is not trusted yet");
-    guard.learn(&BTreeMap::from([("client-ca-file".to_owned(), trusted.pem.clone())]));
+    assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 403, "the CA is not trusted yet");
+    guard.apply_cluster_config(&BTreeMap::from([("client-ca-file".to_owned(), trusted.pem.clone())]));
     assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 200);
-    guard.learn(&BTreeMap::new());
+    guard.apply_cluster_config(&BTreeMap::new());
     assert_eq!(request_as(address, Some(&alice), "", "/metrics").await.0, 200, "the last published CA is kept");
 }
 
@@ -123,22 +125,22 @@ async fn the_client_ca_is_read_from_the_cluster() {
 async fn a_malformed_published_list_is_ignored() {
     let front = Ca::new("front");
     let (_context, guard, address) = serve(&[]).await;
-    let learn = |names: &str| {
-        let published = [
+    let publish = |names: &str| {
+        let data = [
             ("requestheader-client-ca-file", front.pem.as_str()),
             ("requestheader-username-headers", r#"["X-Remote-User"]"#),
             ("requestheader-allowed-names", names),
         ];
-        guard.learn(&published.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
+        guard.apply_cluster_config(&data.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
     };
     let via_proxy = async |proxy: &str| {
         let identity = front.identity(proxy);
         request_as(address, Some(&identity), "X-Remote-User: alice\r\n", "/metrics").await.0
     };
-    learn(r#"["front-proxy-client"]"#);
+    publish(r#"["front-proxy-client"]"#);
     assert_eq!((via_proxy("front-proxy-client").await, via_proxy("somebody").await), (200, 401));
-    learn("front-proxy-client");
+    publish("front-proxy-client");
     assert_eq!((via_proxy("front-proxy-client").await, via_proxy("somebody").await), (200, 401));
-    learn("null");
+    publish("null");
     assert_eq!(via_proxy("somebody").await, 200, "an empty list allows any name");
 }

@@ -4,7 +4,7 @@
 mod actors;
 mod certificates;
 mod delegated;
-mod page;
+mod endpoints;
 mod process;
 mod serving;
 mod task;

@@ -9,9 +9,9 @@ use trireme_service::tasks::OnPanic;
 use trireme_service::{CommonArgs, Context, Harness};
 use trireme_testkit::poll::{self, TIMEOUT};
 
-const CHILD: &str = "TRIREME_SERVICE_TEST";
+const CHILD_ENV: &str = "TRIREME_SERVICE_TEST";
 /// The shutdown timeout in tests that let it expire.
-const LIMIT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A child process of this test binary, killed when dropped.
 struct Service(Child);
@@ -21,12 +21,12 @@ impl Service {
     fn start(kind: &str, ready: &Path) -> Self {
         let child = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", "process::child", "--ignored", "--nocapture"])
-            .env(CHILD, format!("{kind}:{}", ready.display()))
+            .env(CHILD_ENV, format!("{kind}:{}", ready.display()))
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
             .unwrap();
-        poll::until(kind, TIMEOUT, || ready.exists().then_some(()).context("it does not start")).unwrap();
+        poll::until(kind, TIMEOUT, || ready.exists().then_some(()).context("the child has not started")).unwrap();
         Self(child)
     }
 
@@ -35,8 +35,9 @@ impl Service {
     }
 
     /// Waits for the child to exit, and checks that its assertions held.
-    fn end(mut self) {
-        let status = poll::until("the child", TIMEOUT, || self.0.try_wait()?.context("it does not end")).unwrap();
+    fn wait(mut self) {
+        let status =
+            poll::until("the child", TIMEOUT, || self.0.try_wait()?.context("the child has not exited")).unwrap();
         assert!(status.success(), "{status}");
     }
 }
@@ -50,15 +51,15 @@ impl Drop for Service {
 }
 
 #[test]
-#[ignore = "is the child of the other tests"]
+#[ignore = "runs as the child process of the other tests"]
 fn child() {
-    let Ok(child) = std::env::var(CHILD) else { return };
+    let Ok(child) = std::env::var(CHILD_ENV) else { return };
     let (kind, ready) = child.split_once(':').unwrap();
     let (kind, ready) = (kind.to_owned(), ready.to_owned());
     // Only the stubborn child should reach its shutdown timeout during a test.
-    let limit = if kind == "stubborn" { LIMIT } else { TIMEOUT * 10 };
-    let args = CommonArgs { shutdown_timeout: limit, ..CommonArgs::default() };
-    let fails = matches!(kind.as_str(), "failing" | "panicking");
+    let shutdown_timeout = if kind == "stubborn" { SHUTDOWN_TIMEOUT } else { TIMEOUT * 10 };
+    let args = CommonArgs { shutdown_timeout, ..CommonArgs::default() };
+    let should_fail = matches!(kind.as_str(), "failing" | "panicking");
     let code = Harness::new("test", args).run(|context: Context| async move {
         std::fs::write(&ready, "").unwrap();
         match kind.as_str() {
@@ -78,7 +79,7 @@ fn child() {
         }
         Ok(())
     });
-    let expected = if fails { ExitCode::FAILURE } else { ExitCode::SUCCESS };
+    let expected = if should_fail { ExitCode::FAILURE } else { ExitCode::SUCCESS };
     assert_eq!(format!("{code:?}"), format!("{expected:?}"));
 }
 
@@ -89,7 +90,7 @@ fn a_signal_shuts_down_gracefully() {
         let ready = dir.path().join(name);
         let child = Service::start("orderly", &ready);
         child.signal(name);
-        child.end();
+        child.wait();
         assert_eq!(std::fs::read_to_string(ready).unwrap(), "in order");
     }
 }
@@ -100,8 +101,8 @@ fn exits_after_the_shutdown_timeout() {
     let child = Service::start("stubborn", &dir.path().join("ready"));
     let signalled = Instant::now();
     child.signal("-TERM");
-    child.end();
-    assert!(signalled.elapsed() >= LIMIT, "it exited before the shutdown timeout");
+    child.wait();
+    assert!(signalled.elapsed() >= SHUTDOWN_TIMEOUT, "the child exited before the shutdown timeout");
 }
 
 #[test]
@@ -111,13 +112,13 @@ fn a_second_signal_exits_immediately() {
     // Simultaneous signals of the same kind are coalesced, so send two kinds.
     child.signal("-TERM");
     child.signal("-INT");
-    child.end();
+    child.wait();
 }
 
 #[test]
 fn a_failure_sets_the_exit_code() {
     let dir = tempfile::tempdir().unwrap();
     for kind in ["failing", "panicking"] {
-        Service::start(kind, &dir.path().join(kind)).end();
+        Service::start(kind, &dir.path().join(kind)).wait();
     }
 }

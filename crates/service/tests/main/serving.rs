@@ -9,10 +9,10 @@ use trireme_service::tls::{self, Identity};
 use trireme_service::{CommonArgs, Context, ServingArgs};
 
 use crate::certificates::Ca;
-use crate::page::get;
+use crate::endpoints::get;
 
-/// The flags, with files for them.
-fn args(dir: &tempfile::TempDir, ca: &Ca, knows_clients: bool) -> ServingArgs {
+/// Builds the serving flags, and writes the files that they refer to.
+fn args(dir: &tempfile::TempDir, ca: &Ca, with_client_ca: bool) -> ServingArgs {
     let write = |name: &str, text: &str| -> PathBuf {
         let path = dir.path().join(name);
         std::fs::write(&path, text).unwrap();
@@ -23,7 +23,7 @@ fn args(dir: &tempfile::TempDir, ca: &Ca, knows_clients: bool) -> ServingArgs {
         bind_address: Some(Ipv4Addr::LOCALHOST.into()),
         tls_cert_file: Some(write("tls.crt", &cert)),
         tls_private_key_file: Some(write("tls.key", &key)),
-        client_ca_file: knows_clients.then(|| write("ca.crt", &ca.pem)),
+        client_ca_file: with_client_ca.then(|| write("ca.crt", &ca.pem)),
         ..ServingArgs::default()
     }
 }
@@ -32,15 +32,15 @@ fn args(dir: &tempfile::TempDir, ca: &Ca, knows_clients: bool) -> ServingArgs {
 async fn health_is_public_and_metrics_need_a_trusted_certificate() {
     let (trusted, foreign) = (Ca::new("ours"), Ca::new("theirs"));
     let (operator, untrusted) = (trusted.identity("operator"), foreign.identity("stranger"));
-    for knows_clients in [true, false] {
+    for with_client_ca in [true, false] {
         let dir = tempfile::tempdir().unwrap();
         // Use an ephemeral port, set with the flag that an operator would use for all endpoints.
         let flags = CommonArgs { health_bind_address: Some("127.0.0.1:0".to_owned()), ..CommonArgs::default() };
         let context = Context::new("test", flags);
         let address =
-            context.serve_secure_pages(&args(&dir, &trusted, knows_clients), 10259, None).await.unwrap().unwrap();
+            context.serve_secure_endpoints(&args(&dir, &trusted, with_client_ca), 10259, None).await.unwrap().unwrap();
         let request_as = async |identity: Option<&Identity>, path: &str| {
-            let config = tls::client_config(&trusted.authorities(), identity, &["h2", "http/1.1"]).unwrap();
+            let config = tls::client_config(&trusted.bundle(), identity, &["h2", "http/1.1"]).unwrap();
             let connector = tokio_rustls::TlsConnector::from(config);
             let stream = TcpStream::connect(address).await.unwrap();
             get(connector.connect("localhost".try_into().unwrap(), stream).await.unwrap(), path).await.0
@@ -48,8 +48,8 @@ async fn health_is_public_and_metrics_need_a_trusted_certificate() {
         assert_eq!(request_as(None, "/livez").await, 200);
         assert_eq!(request_as(None, "/metrics").await, 403);
         assert_eq!(request_as(None, "/debug/spans").await, 403);
-        assert_eq!(request_as(Some(&operator), "/metrics").await, if knows_clients { 200 } else { 403 });
-        if !knows_clients {
+        assert_eq!(request_as(Some(&operator), "/metrics").await, if with_client_ca { 200 } else { 403 });
+        if !with_client_ca {
             assert_eq!(request_as(Some(&untrusted), "/metrics").await, 403);
         }
         // Plain HTTP is not served.

@@ -25,7 +25,7 @@ async fn a_supervised_task_restarts_until_it_returns() {
     let count = Arc::clone(&created);
     tasks.supervise("loop", move || {
         let count = count.fetch_add(1, Ordering::SeqCst);
-        async move { assert!(count >= 3, "fall {count}") }
+        async move { assert!(count >= 3, "injected panic {count}") }
     });
     assert!(tasks.finish(TIMEOUT).await.is_empty());
     assert_eq!(created.load(Ordering::SeqCst), 4);

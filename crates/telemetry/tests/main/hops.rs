@@ -1,4 +1,5 @@
-//! One trace across a tonic hop and an actix-web hop, links, given trace ids, failures, and what happens without a collector.
+//! One trace across a tonic hop and an actix-web hop, links, explicit trace IDs, failures, and what happens without a
+//! collector.
 
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use trireme_telemetry::{
 
 use crate::collector::Collector;
 
-const GIVEN: [u8; 16] = *b"sixteen bytes id";
+const TRACE_ID: [u8; 16] = *b"sixteen bytes id";
 
 /// A tonic server behind the tracing layer.
 async fn grpc_server() -> String {
@@ -35,14 +36,14 @@ async fn grpc_server() -> String {
 /// An actix-web server behind the tracing middleware.
 fn http_server() -> String {
     use actix_web::{App, HttpResponse, HttpServer, web};
-    async fn response() -> HttpResponse {
+    async fn handler() -> HttpResponse {
         match current() {
-            Some(seen) => HttpResponse::InternalServerError().body(seen.to_string()),
+            Some(parent) => HttpResponse::InternalServerError().body(parent.to_string()),
             None => HttpResponse::Ok().finish(),
         }
     }
     let server = HttpServer::new(|| {
-        App::new().wrap(http::ServerTrace::new(Hop::Apiserver)).route("/pods/{name}", web::get().to(response))
+        App::new().wrap(http::ServerTrace::new(Hop::Apiserver)).route("/pods/{name}", web::get().to(handler))
     })
     .workers(1)
     .disable_signals()
@@ -69,7 +70,7 @@ async fn get(address: &str, path: &str) -> String {
     response
 }
 
-async fn check(address: &str, service: &str) -> Result<(), tonic::Status> {
+async fn health_check(address: &str, service: &str) -> Result<(), tonic::Status> {
     let channel = tonic::transport::Endpoint::from_shared(address.to_owned()).unwrap().connect().await.unwrap();
     let channel = ServiceBuilder::new().layer(grpc::ClientTrace::new(Hop::Store)).service(channel);
     HealthClient::new(channel).check(HealthCheckRequest { service: service.to_owned() }).await.map(drop)
@@ -79,12 +80,12 @@ fn kind(span: &Span) -> SpanKind {
     SpanKind::try_from(span.kind).unwrap()
 }
 
-fn failed(span: &Span) -> bool {
+fn is_failed(span: &Span) -> bool {
     span.status.as_ref().is_some_and(|status| status.code() == StatusCode::Error)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trace_as_the_collector_sees_it() {
+async fn exports_a_trace_to_the_collector() {
     let (collector, address) = Collector::start().await;
     let settings = Settings { otlp_endpoint: Some(address.to_string()), ..Settings::new("apiserver") };
     let guard = trireme_telemetry::init(settings).unwrap();
@@ -93,18 +94,18 @@ async fn a_trace_as_the_collector_sees_it() {
 
     // Two roots in the given trace, as two requests of one command.
     for name in ["first", "second"] {
-        let root = span(name).kind(Kind::Server).parent(Parent::RootWithTraceId(GIVEN)).link(remote).start();
+        let root = span(name).kind(Kind::Server).parent(Parent::RootWithTraceId(TRACE_ID)).link(remote).start();
         async {
-            check(&grpc_address, "").await.unwrap();
+            health_check(&grpc_address, "").await.unwrap();
         }
         .instrument(root)
         .await;
     }
     // A child of a span of another process, which makes an HTTP request and a gRPC call that fail.
     let child = start("reaction", Parent::Remote(remote), &[]);
-    let child_name = child.trace_parent().unwrap();
-    let seen_by_server = async {
-        assert_eq!(check(&grpc_address, "unknown").await.unwrap_err().code(), tonic::Code::NotFound);
+    let child_context = child.trace_parent().unwrap();
+    let http_response = async {
+        assert_eq!(health_check(&grpc_address, "unknown").await.unwrap_err().code(), tonic::Code::NotFound);
         start("inner", Parent::Current, &[]).fail("broken");
         get(&http_address, "/pods/web").await
     }
@@ -113,7 +114,7 @@ async fn a_trace_as_the_collector_sees_it() {
     drop(child);
     // Outside a span, nothing is traced or propagated.
     assert_eq!(current(), None);
-    check(&grpc_address, "").await.unwrap();
+    health_check(&grpc_address, "").await.unwrap();
     assert!(get(&http_address, "/pods/untraced").await.starts_with("HTTP/1.1 200"));
     drop(start("own root", Parent::Root, &[]));
     // The parent is set after the span has started.
@@ -130,7 +131,7 @@ async fn a_trace_as_the_collector_sees_it() {
 
     for name in ["first", "second"] {
         let root = &spans[name];
-        assert_eq!(root.trace_id, GIVEN);
+        assert_eq!(root.trace_id, TRACE_ID);
         assert!(root.parent_span_id.is_empty(), "{name} is a root");
         assert_eq!(kind(root), SpanKind::Server);
         assert_eq!(root.links[0].span_id, [8; 8]);
@@ -139,15 +140,15 @@ async fn a_trace_as_the_collector_sees_it() {
     let reaction = &spans["reaction"];
     assert_eq!(reaction.trace_id, [9; 16]);
     assert_eq!(reaction.parent_span_id, [8; 8]);
-    assert_eq!(reaction.span_id, child_name.span_id().to_bytes());
-    let served = &spans["GET /pods/{name}"];
-    assert_eq!((&served.trace_id, &served.parent_span_id), (&reaction.trace_id, &reaction.span_id));
-    assert_eq!(kind(served), SpanKind::Server);
-    assert!(failed(served), "a 500 is a failure of the server");
-    assert!(seen_by_server.contains(&hex(&served.span_id)), "the handler runs in the server's span");
-    assert!(failed(&spans["inner"]));
+    assert_eq!(reaction.span_id, child_context.span_id().to_bytes());
+    let server_span = &spans["GET /pods/{name}"];
+    assert_eq!((&server_span.trace_id, &server_span.parent_span_id), (&reaction.trace_id, &reaction.span_id));
+    assert_eq!(kind(server_span), SpanKind::Server);
+    assert!(is_failed(server_span), "a 500 is a failure of the server");
+    assert!(http_response.contains(&hex(&server_span.span_id)), "the handler runs in the server's span");
+    assert!(is_failed(&spans["inner"]));
     assert_eq!(spans["inner"].parent_span_id, reaction.span_id);
-    assert_ne!(spans["own root"].trace_id, GIVEN);
+    assert_ne!(spans["own root"].trace_id, TRACE_ID);
     assert_eq!((&spans["late"].trace_id[..], &spans["late"].parent_span_id[..]), (&[9; 16][..], &[8; 8][..]));
 
     // In a gRPC call, the client span is the caller's child, and the server span is the client span's child.
@@ -161,7 +162,7 @@ async fn a_trace_as_the_collector_sees_it() {
     }
     let errors: Vec<_> = calls.iter().filter_map(|span| span.error.as_deref().map(|_| span.kind)).collect();
     assert_eq!(errors, ["client"], "NotFound is a failure of the client only");
-    assert_eq!(recent.spans(Some(&hex(&GIVEN))).len(), 6);
+    assert_eq!(recent.spans(Some(&hex(&TRACE_ID))).len(), 6);
 
     assert!(trireme_telemetry::init(Settings::new("again")).is_err());
     tokio::time::timeout(Duration::from_secs(5), guard.shutdown()).await.expect("shutdown in time");

@@ -18,7 +18,7 @@ impl Plugin for AlwaysAdmit {
 /// Rejects every write and every connect request.
 pub(crate) struct AlwaysDeny;
 
-fn denied(attributes: &Attributes<'_>) -> Result<(), Status> {
+fn deny(attributes: &Attributes<'_>) -> Result<(), Status> {
     Err(attributes.forbidden("admission control is denying all modifications"))
 }
 
@@ -33,10 +33,10 @@ impl Plugin for AlwaysDeny {
     }
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
-        denied(attributes)
+        deny(attributes)
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        denied(attributes)
+        deny(attributes)
     }
 }

@@ -8,7 +8,7 @@ use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
-use super::managers;
+use super::managed_fields;
 use super::reinvocation::Reinvocation;
 use super::versioned::Versions;
 use crate::contract::Context;
@@ -71,12 +71,12 @@ impl Attributes<'_> {
     /// Whether the path names this resource, and no subresource.
     #[must_use]
     pub(crate) fn is(&self, group: &str, resource: &str) -> bool {
-        self.is_sub(group, resource, "")
+        self.is_subresource(group, resource, "")
     }
 
     /// Whether the path names this subresource.
     #[must_use]
-    pub(crate) fn is_sub(&self, group: &str, resource: &str, subresource: &str) -> bool {
+    pub(crate) fn is_subresource(&self, group: &str, resource: &str, subresource: &str) -> bool {
         self.kind.group == group && self.kind.plural == resource && self.subresource == subresource
     }
 
@@ -113,10 +113,10 @@ impl Attributes<'_> {
 
     /// Replaces the object with the result of a webhook's or policy's mutation.
     pub(super) fn replace(&mut self, mut object: Value) {
-        let Some(location) = self.object.as_deref_mut() else { return };
-        managers::restore_if_invalid(self.context, location, &mut object);
-        *location = object;
-        self.versions.forget();
+        let Some(current) = self.object.as_deref_mut() else { return };
+        managed_fields::restore_if_invalid(self.context, current, &mut object);
+        *current = object;
+        self.versions.invalidate();
     }
 
     /// A Forbidden error in upstream's format: `pods "web" is forbidden: …`.

@@ -11,7 +11,7 @@ use x509_parser::oid_registry::{OID_X509_ORGANIZATION_NAME, Oid};
 use x509_parser::prelude::FromDer;
 
 use super::{Attributes, Operation, Plugin};
-use crate::auth::escalation::only_bookkeeping;
+use crate::auth::escalation::only_changes_gc_fields;
 use crate::auth::{self, Authorizer};
 use crate::contract::Context;
 use crate::contract::user::MASTERS;
@@ -22,9 +22,9 @@ const POD_REQUESTS: &str = "podcertificaterequests";
 const CLIENT_SIGNER: &str = "kubernetes.io/kube-apiserver-client";
 
 /// Whether the caller may perform `verb` on a signer, by its exact name or by its domain's wildcard.
-async fn may(authorizer: &Authorizer, context: &Context, verb: &str, signer: &str) -> bool {
-    let all = signer.split_once('/').map(|(domain, _)| format!("{domain}/*"));
-    for name in std::iter::once(signer).chain(all.as_deref()) {
+async fn is_authorized(authorizer: &Authorizer, context: &Context, verb: &str, signer: &str) -> bool {
+    let wildcard = signer.split_once('/').map(|(domain, _)| format!("{domain}/*"));
+    for name in std::iter::once(signer).chain(wildcard.as_deref()) {
         let access = auth::Attributes::resource(verb, GROUP, "signers").named("", name);
         if authorizer.authorize(context, &access).await.allowed() {
             return true;
@@ -58,11 +58,11 @@ impl Plugin for CertificateApproval {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if attributes.operation != Operation::Update || !attributes.is_sub(GROUP, REQUESTS, "approval") {
+        if attributes.operation != Operation::Update || !attributes.is_subresource(GROUP, REQUESTS, "approval") {
             return Ok(());
         }
         let signer = signer(attributes.old.unwrap_or(&Value::Null));
-        if may(&self.authorizer, attributes.context, "approve", signer).await {
+        if is_authorized(&self.authorizer, attributes.context, "approve", signer).await {
             return Ok(());
         }
         Err(attributes.forbidden(format!("user not permitted to approve requests with signerName {signer:?}")))
@@ -82,10 +82,12 @@ impl CertificateSigning {
     }
 
     /// Upstream reports this among the object's validation errors.
-    async fn pod_certificate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
+    async fn validate_pod_certificate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let old = attributes.old.unwrap_or(&Value::Null);
         let (signer, context) = (signer(old), attributes.context);
-        if old["status"] == attributes.object()["status"] || may(&self.authorizer, context, "sign", signer).await {
+        if old["status"] == attributes.object()["status"]
+            || is_authorized(&self.authorizer, context, "sign", signer).await
+        {
             return Ok(());
         }
         let reason = format!("User {:?} is not permitted to \"sign\" for signer {signer:?}", context.user.name);
@@ -101,10 +103,10 @@ impl Plugin for CertificateSigning {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if attributes.operation == Operation::Update && attributes.is_sub(GROUP, POD_REQUESTS, "status") {
-            return self.pod_certificate(attributes).await;
+        if attributes.operation == Operation::Update && attributes.is_subresource(GROUP, POD_REQUESTS, "status") {
+            return self.validate_pod_certificate(attributes).await;
         }
-        if attributes.operation != Operation::Update || !attributes.is_sub(GROUP, REQUESTS, "status") {
+        if attributes.operation != Operation::Update || !attributes.is_subresource(GROUP, REQUESTS, "status") {
             return Ok(());
         }
         let old = attributes.old.unwrap_or(&Value::Null);
@@ -113,7 +115,7 @@ impl Plugin for CertificateSigning {
             return Ok(());
         }
         let signer = signer(old);
-        if may(&self.authorizer, attributes.context, "sign", signer).await {
+        if is_authorized(&self.authorizer, attributes.context, "sign", signer).await {
             return Ok(());
         }
         Err(attributes.forbidden(format!("user not permitted to sign requests with signerName {signer:?}")))
@@ -140,14 +142,14 @@ impl Plugin for ClusterTrustBundleAttest {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
         let bundle = attributes.object();
         let signer = signer(bundle);
-        if !writes
+        if !is_write
             || !attributes.is(GROUP, "clustertrustbundles")
             || signer.is_empty()
-            || attributes.old.is_some_and(|old| only_bookkeeping(bundle, old))
-            || may(&self.authorizer, attributes.context, "attest", signer).await
+            || attributes.old.is_some_and(|old| only_changes_gc_fields(bundle, old))
+            || is_authorized(&self.authorizer, attributes.context, "attest", signer).await
         {
             return Ok(());
         }
@@ -177,7 +179,7 @@ impl Plugin for CertificateSubjectRestriction {
             organizations.map_err(|reason| attributes.forbidden(format!("failed to parse CSR: {reason}")))?;
         if organizations.iter().any(|organization| organization == MASTERS) {
             let name = meta::name(request);
-            tracing::debug!(name, "certificate signing request for {MASTERS} refused");
+            tracing::debug!(name, "rejected certificate signing request for {MASTERS}");
             return Err(
                 attributes.forbidden(format!("use of {CLIENT_SIGNER} signer with system:masters group is not allowed"))
             );
@@ -194,8 +196,8 @@ pub(super) fn subject(request: &Value, attribute: &Oid<'static>) -> Result<Vec<S
     let (_, pem) = x509_parser::pem::parse_x509_pem(&pem).map_err(|e| e.to_string())?;
     let (_, parsed) = X509CertificationRequest::from_der(&pem.contents).map_err(|e| e.to_string())?;
     let subject = &parsed.certification_request_info.subject;
-    let read = subject.iter_by_oid(attribute).map(|value| value.as_str().map(str::to_owned));
-    read.collect::<Result<_, _>>().map_err(|e| e.to_string())
+    let values = subject.iter_by_oid(attribute).map(|value| value.as_str().map(str::to_owned));
+    values.collect::<Result<_, _>>().map_err(|e| e.to_string())
 }
 
 #[cfg(test)]
@@ -210,13 +212,13 @@ mod tests {
 
     #[tokio::test]
     async fn pod_certificate_status_requires_sign_permission() {
-        let plugin = CertificateSigning::new(testing::authorizer(&FakeStore::seen(vec![])));
+        let plugin = CertificateSigning::new(testing::authorizer(&FakeStore::cached(vec![])));
         let request = |chain: &str| {
             json!({
                 "metadata": {"name": "r"}, "spec": {"signerName": "a.com/one"}, "status": {"certificateChain": chain},
             })
         };
-        let write = |chain: &str| Write::update(GROUP, POD_REQUESTS, request(""), request(chain)).sub("status");
+        let write = |chain: &str| Write::update(GROUP, POD_REQUESTS, request(""), request(chain)).subresource("status");
         let alice = || UserInfo::new("alice", &[]);
         assert!(write("").by(alice()).validate(&plugin).await.is_ok(), "no certificate is issued");
         let rejected = write("x").by(alice()).validate(&plugin).await.unwrap_err();
@@ -241,10 +243,10 @@ mod tests {
             "roleRef": {"apiGroup": group, "kind": "ClusterRole", "name": "r"},
             "subjects": [{"apiGroup": group, "kind": "User", "name": "alice"}],
         });
-        let plugin = ClusterTrustBundleAttest::new(testing::authorizer(&FakeStore::seen(vec![role, binding])));
-        let bundle = |signer: &str, trusted: &str, finalizers: &[&str]| {
+        let plugin = ClusterTrustBundleAttest::new(testing::authorizer(&FakeStore::cached(vec![role, binding])));
+        let bundle = |signer: &str, anchors: &str, finalizers: &[&str]| {
             let metadata = json!({"name": "b", "finalizers": finalizers});
-            json!({"metadata": metadata, "spec": {"signerName": signer, "trustBundle": trusted}})
+            json!({"metadata": metadata, "spec": {"signerName": signer, "trustBundle": anchors}})
         };
         let validate = async |write: Write| {
             write.by(UserInfo::new("alice", &[])).validate(&plugin).await.map_err(|status| status.message)
@@ -254,8 +256,8 @@ mod tests {
         assert_eq!(validate(create("a.com/one")).await, Ok(()));
         let reason = "clustertrustbundles.certificates.k8s.io \"b\" is forbidden: user not permitted to attest for signerName \"b.com/one\"";
         assert_eq!(validate(create("b.com/one")).await.unwrap_err(), reason);
-        let change = |trusted: &str, finalizers: &[&str]| {
-            let (old, new) = (bundle("b.com/one", "x", &[]), bundle("b.com/one", trusted, finalizers));
+        let change = |anchors: &str, finalizers: &[&str]| {
+            let (old, new) = (bundle("b.com/one", "x", &[]), bundle("b.com/one", anchors, finalizers));
             Write::update(GROUP, "clustertrustbundles", old, new)
         };
         assert_eq!(validate(change("x", &["f"])).await, Ok(()), "the garbage collector attests nothing");
@@ -264,19 +266,19 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_system_masters_in_any_encoding() {
-        let requests = async |organization: DnValue| {
-            let mut requested = CertificateParams::default();
-            requested.distinguished_name.push(DnType::OrganizationName, organization);
-            let requested = requested.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
-            let request = base64::engine::general_purpose::STANDARD.encode(requested);
+        let validate = async |organization: DnValue| {
+            let mut params = CertificateParams::default();
+            params.distinguished_name.push(DnType::OrganizationName, organization);
+            let pem = params.serialize_request(&KeyPair::generate().unwrap()).unwrap().pem().unwrap();
+            let request = base64::engine::general_purpose::STANDARD.encode(pem);
             let request = json!({"metadata": {"name": "r"}, "spec": {"signerName": CLIENT_SIGNER, "request": request}});
             let write = Write::create(GROUP, REQUESTS, request).by(UserInfo::new("alice", &[]));
             write.validate(&CertificateSubjectRestriction).await
         };
-        assert!(requests("ops".into()).await.is_ok());
-        assert_eq!(requests(MASTERS.into()).await.unwrap_err().code(), 403);
+        assert!(validate("ops".into()).await.is_ok());
+        assert_eq!(validate(MASTERS.into()).await.unwrap_err().code(), 403);
         // A certificate with this encoding would be accepted: see `trireme_service::tls::Peer`.
-        let old = DnValue::TeletexString(TeletexString::try_from(MASTERS).unwrap());
-        assert_eq!(requests(old).await.unwrap_err().code(), 403);
+        let teletex = DnValue::TeletexString(TeletexString::try_from(MASTERS).unwrap());
+        assert_eq!(validate(teletex).await.unwrap_err().code(), 403);
     }
 }

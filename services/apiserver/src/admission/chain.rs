@@ -198,8 +198,8 @@ impl Chain {
     ) -> Result<Self, Error> {
         let mut plugins = Self::all(objects, authorizer, registry, kinds, config, clients, converter)?;
         let names: Vec<&str> = plugins.iter().map(|plugin| plugin.name()).collect();
-        check(&names, &config.enable_admission_plugins, &config.disable_admission_plugins)?;
-        plugins.retain(|plugin| is_on(plugin.name(), config));
+        validate_plugin_names(&names, &config.enable_admission_plugins, &config.disable_admission_plugins)?;
+        plugins.retain(|plugin| is_enabled(plugin.name(), config));
         configure(&mut plugins, &Configuration::load(config.admission_control_config_file.as_deref())?)?;
         if !config.allow_privileged {
             plugins.insert(0, Arc::new(privileged::NoPrivileged));
@@ -210,8 +210,8 @@ impl Chain {
     /// Runs every plugin's mutating phase, and runs it again if a webhook or policy changed the object.
     pub(crate) async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         self.mutate_once(attributes).await?;
-        if attributes.reinvocation.wanted {
-            attributes.reinvocation.is_second = true;
+        if attributes.reinvocation.should_reinvoke {
+            attributes.reinvocation.is_reinvoke = true;
             self.mutate_once(attributes).await?;
         }
         Ok(())
@@ -221,7 +221,7 @@ impl Chain {
         let operation = attributes.operation;
         for plugin in self.plugins.iter().filter(|plugin| plugin.handles(operation)) {
             // The previous plugin may have changed the object.
-            attributes.versions.forget();
+            attributes.versions.invalidate();
             plugin.mutate(attributes).await?;
         }
         Ok(())
@@ -229,7 +229,7 @@ impl Chain {
 
     /// Runs every plugin's validating phase.
     pub(crate) async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        attributes.versions.forget();
+        attributes.versions.invalidate();
         for plugin in self.plugins.iter().filter(|plugin| plugin.handles(attributes.operation)) {
             plugin.validate(attributes).await?;
         }
@@ -241,7 +241,7 @@ impl Chain {
 
 /// Plugins that are disabled by default. The list is upstream's, except for NodeRestriction, which upstream's
 /// installers enable.
-const OFF: [&str; 13] = [
+const DEFAULT_OFF_PLUGINS: [&str; 13] = [
     "AlwaysAdmit",
     "AlwaysDeny",
     "AlwaysPullImages",
@@ -257,16 +257,17 @@ const OFF: [&str; 13] = [
     "PodTolerationRestriction",
 ];
 
-fn is_on(name: &str, config: &Config) -> bool {
-    let named = |list: &[String]| list.iter().any(|named| named == name);
-    !named(&config.disable_admission_plugins) && (!OFF.contains(&name) || named(&config.enable_admission_plugins))
+fn is_enabled(name: &str, config: &Config) -> bool {
+    let listed = |list: &[String]| list.iter().any(|listed| listed == name);
+    !listed(&config.disable_admission_plugins)
+        && (!DEFAULT_OFF_PLUGINS.contains(&name) || listed(&config.enable_admission_plugins))
 }
 
 /// Passes each plugin its configuration. The plugins must not be shared yet.
 fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> Result<(), Error> {
     for plugin in plugins.iter_mut().filter_map(Arc::get_mut) {
         let name = plugin.name();
-        plugin.configure(configuration.of(name)).map_err(|reason| {
+        plugin.configure(configuration.get(name)).map_err(|reason| {
             Error::Flag(format!("--admission-control-config-file: couldn't init admission plugin {name:?}: {reason}"))
         })?;
     }
@@ -274,7 +275,7 @@ fn configure(plugins: &mut [Arc<dyn Plugin>], configuration: &Configuration) -> 
 }
 
 /// Checks that the flags name known plugins.
-fn check(names: &[&str], enable: &[String], disable: &[String]) -> Result<(), Error> {
+fn validate_plugin_names(names: &[&str], enable: &[String], disable: &[String]) -> Result<(), Error> {
     if let Some(name) = enable.iter().find(|name| !names.contains(&name.as_str())) {
         return Err(Error::Flag(format!("--enable-admission-plugins: plugin {name:?} is unknown")));
     }
@@ -303,7 +304,7 @@ mod tests {
         let names = ["LimitRanger", "NodeRestriction"];
         let list = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let result = |enable: &[&str], disable: &[&str]| {
-            check(&names, &list(enable), &list(disable)).map_err(|error| error.to_string())
+            validate_plugin_names(&names, &list(enable), &list(disable)).map_err(|error| error.to_string())
         };
         assert!(result(&["NodeRestriction"], &["LimitRanger"]).is_ok());
         for (enable, disable, reason) in [
@@ -319,11 +320,11 @@ mod tests {
     /// The plugins enabled by these flags, or the startup error.
     fn chain(flags: &[&str]) -> Result<Vec<&'static str>, String> {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
-        let store = FakeStore::seen(Vec::new());
+        let store = FakeStore::cached(Vec::new());
         let objects: Arc<dyn Objects> = store.clone();
         let registry = Registry::builtin();
         let kinds = Arc::new(move || Arc::new(registry.clone()));
-        let clients = Clients::new(auth::testing::Objects::of(Vec::new()));
+        let clients = Clients::new(auth::testing::Objects::new(Vec::new()));
         let converter = Converter::new(clients.clone());
         let authorizer = testing::authorizer(&store);
         let chain = Chain::new(&objects, &authorizer, registry, kinds, &config, &clients, &converter);
@@ -374,17 +375,18 @@ mod tests {
             "ValidatingAdmissionWebhook",
             "ResourceQuota",
         ];
-        let mut on = chain(&[]).unwrap();
-        on.retain(|name| !["NodeRestriction", "SyncedLease"].contains(name));
-        assert_eq!(on, upstream);
+        let mut enabled = chain(&[]).unwrap();
+        enabled.retain(|name| !["NodeRestriction", "SyncedLease"].contains(name));
+        assert_eq!(enabled, upstream);
     }
 
     #[test]
     fn flags_enable_and_configure_other_plugins() {
-        let on = chain(&["--enable-admission-plugins=AlwaysDeny,AlwaysAdmit", "--disable-admission-plugins=Priority"]);
-        let on = on.unwrap();
-        assert_eq!((on.first(), on.last()), (Some(&"AlwaysAdmit"), Some(&"AlwaysDeny")));
-        assert!(!on.contains(&"Priority"));
+        let enabled =
+            chain(&["--enable-admission-plugins=AlwaysDeny,AlwaysAdmit", "--disable-admission-plugins=Priority"]);
+        let enabled = enabled.unwrap();
+        assert_eq!((enabled.first(), enabled.last()), (Some(&"AlwaysAdmit"), Some(&"AlwaysDeny")));
+        assert!(!enabled.contains(&"Priority"));
         let rejected = chain(&["--enable-admission-plugins=EventRateLimit"]).unwrap_err();
         let reason =
             "couldn't init admission plugin \"EventRateLimit\": limits: Invalid value: null: must not be empty";

@@ -5,8 +5,8 @@ use std::path::Path;
 use serde::Deserialize;
 use serde_json::Value;
 
+pub(super) use crate::document::from_value;
 use crate::document::read;
-pub(super) use crate::document::typed;
 use crate::error::Error;
 
 const VERSIONS: [&str; 2] = ["apiserver.config.k8s.io/v1", "apiserver.config.k8s.io/v1alpha1"];
@@ -34,17 +34,17 @@ impl Configuration {
     /// Reads the file and the files that it references.
     pub(super) fn load(path: Option<&Path>) -> Result<Self, Error> {
         let Some(path) = path else { return Ok(Self::default()) };
-        let wrong = |reason: String| Error::File { path: path.to_owned(), reason };
+        let invalid = |reason: String| Error::File { path: path.to_owned(), reason };
         let content = read(path)?;
         if content.get("apiVersion").is_none() && content.get(UNVERSIONED.0).is_some() {
             return Ok(Self { plugins: vec![(UNVERSIONED.1.to_owned(), content)] });
         }
         let mut plugins = Vec::new();
-        for Entry { name, path: own, configuration } in entries(content).map_err(wrong)? {
+        for Entry { name, path: plugin_path, configuration } in entries(content).map_err(invalid)? {
             let configuration = match configuration {
                 Some(configuration) => configuration,
-                None if own.is_empty() => continue,
-                None => read(&path.parent().unwrap_or(Path::new("")).join(own))?,
+                None if plugin_path.is_empty() => continue,
+                None => read(&path.parent().unwrap_or(Path::new("")).join(plugin_path))?,
             };
             plugins.push((name, configuration));
         }
@@ -52,7 +52,7 @@ impl Configuration {
     }
 
     /// A plugin's configuration.
-    pub(super) fn of(&self, plugin: &str) -> Option<Value> {
+    pub(super) fn get(&self, plugin: &str) -> Option<Value> {
         self.plugins.iter().find(|(name, _)| name == plugin).map(|(_, configuration)| configuration.clone())
     }
 }
@@ -66,7 +66,7 @@ fn entries(content: Value) -> Result<Vec<Entry>, String> {
     }
     let version = content["apiVersion"].as_str().unwrap_or_default().to_owned();
     let version = VERSIONS.into_iter().find(|known| *known == version).unwrap_or(VERSIONS[0]);
-    typed::<File>(content, version, "AdmissionConfiguration").map(|file| file.plugins)
+    from_value::<File>(content, version, "AdmissionConfiguration").map(|file| file.plugins)
 }
 
 #[cfg(test)]
@@ -90,9 +90,12 @@ mod tests {
              - name: A\n  configuration: {b: 2}\n- name: B\n  path: own.yaml\n- name: C\n",
         )
         .unwrap();
-        assert_eq!((found.of("A"), found.of("B"), found.of("C")), (Some(json!({"b": 2})), Some(json!({"a": 1})), None));
-        let old = load("podNodeSelectorPluginConfig: {a: b=c}\n").unwrap();
-        assert_eq!(old.of("PodNodeSelector"), Some(json!({"podNodeSelectorPluginConfig": {"a": "b=c"}})));
+        assert_eq!(
+            (found.get("A"), found.get("B"), found.get("C")),
+            (Some(json!({"b": 2})), Some(json!({"a": 1})), None)
+        );
+        let legacy = load("podNodeSelectorPluginConfig: {a: b=c}\n").unwrap();
+        assert_eq!(legacy.get("PodNodeSelector"), Some(json!({"podNodeSelectorPluginConfig": {"a": "b=c"}})));
     }
 
     #[test]

@@ -18,7 +18,7 @@ use crate::rate_limit::TokenBucket;
 
 const VERSION: &str = "eventratelimit.admission.k8s.io/v1alpha1";
 /// The default number of keys that a limit tracks.
-const KEYS: usize = 4096;
+const DEFAULT_CACHE_SIZE: usize = 4096;
 const TYPES: [&str; 4] = ["Namespace", "Server", "SourceAndObject", "User"];
 
 /// The `EventRateLimit` admission plugin.
@@ -44,8 +44,8 @@ struct Rules {
 }
 
 struct Limit {
-    of: String,
-    per_second: f64,
+    limit_type: String,
+    qps: f64,
     burst: u32,
     buckets: LookupCache<Arc<TokenBucket>>,
 }
@@ -54,55 +54,55 @@ struct Limit {
 
 impl Limit {
     fn new(rule: Rule) -> Self {
-        let keys = usize::try_from(rule.cache_size).ok().filter(|size| *size > 0).unwrap_or(KEYS);
+        let cache_size = usize::try_from(rule.cache_size).ok().filter(|size| *size > 0).unwrap_or(DEFAULT_CACHE_SIZE);
         Self {
-            of: rule.r#type,
-            per_second: f64::from(rule.qps),
+            limit_type: rule.r#type,
+            qps: f64::from(rule.qps),
             burst: rule.burst.unsigned_abs(),
-            buckets: LookupCache::new(keys),
+            buckets: LookupCache::new(cache_size),
         }
     }
 
     /// The key under which Events share a bucket.
     fn key(&self, attributes: &Attributes<'_>) -> String {
-        match self.of.as_str() {
+        match self.limit_type.as_str() {
             "Namespace" => attributes.namespace.to_owned(),
             "User" => attributes.context.user.name.clone(),
             "SourceAndObject" => {
                 let event = attributes.object();
-                let (source, about) = (&event["source"], &event["involvedObject"]);
+                let (source, involved) = (&event["source"], &event["involvedObject"]);
                 let source = ["component", "host"].map(|part| text(source, part));
-                let about = ["kind", "namespace", "name", "uid", "apiVersion"].map(|part| text(about, part));
-                source.concat() + &about.concat()
+                let involved = ["kind", "namespace", "name", "uid", "apiVersion"].map(|part| text(involved, part));
+                source.concat() + &involved.concat()
             }
             _ => String::new(),
         }
     }
 
-    fn take(&self, key: &str) -> bool {
-        let new = || Arc::new(TokenBucket::new(self.per_second, self.burst));
-        self.buckets.get_or_keep(digest(key), new).try_take()
+    fn try_acquire(&self, key: &str) -> bool {
+        let new = || Arc::new(TokenBucket::new(self.qps, self.burst));
+        self.buckets.get_or_insert_with(digest(key), new).try_take()
     }
 }
 
-fn check(rules: &[Rule]) -> ErrorList {
+fn validate_rules(rules: &[Rule]) -> ErrorList {
     let path = Path::new("limits");
     let mut errors = ErrorList::new();
     if rules.is_empty() {
         errors.push(field::invalid(&path, &Value::Null, "must not be empty"));
     }
     for (index, rule) in rules.iter().enumerate() {
-        let at = path.index(index);
+        let rule_path = path.index(index);
         if !TYPES.contains(&rule.r#type.as_str()) {
-            errors.push(field::not_supported(&at.child("type"), &rule.r#type, TYPES));
+            errors.push(field::not_supported(&rule_path.child("type"), &rule.r#type, TYPES));
         }
         for (name, value) in [("burst", rule.burst), ("qps", rule.qps)] {
             if value <= 0 {
-                errors.push(field::invalid(&at.child(name), &value, "must be positive"));
+                errors.push(field::invalid(&rule_path.child(name), &value, "must be positive"));
             }
         }
         if rule.r#type != "Server" && rule.cache_size < 0 {
-            errors.push(field::invalid(&at.child("cacheSize"), &rule.cache_size, "must not be negative"));
+            errors.push(field::invalid(&rule_path.child("cacheSize"), &rule.cache_size, "must not be negative"));
         }
     }
     errors
@@ -116,10 +116,10 @@ impl Plugin for EventRateLimit {
 
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let rules = match configuration {
-            Some(document) => configuration::typed(document, VERSION, "Configuration")?,
+            Some(document) => configuration::from_value(document, VERSION, "Configuration")?,
             None => Rules::default(),
         };
-        let errors = check(&rules.limits);
+        let errors = validate_rules(&rules.limits);
         if !errors.is_empty() {
             return Err(field::aggregate(&errors));
         }
@@ -134,7 +134,7 @@ impl Plugin for EventRateLimit {
         }
         let reached = |limit: &Limit| {
             let key = limit.key(attributes);
-            (!limit.take(&key)).then(|| format!("limit reached on type {} for key {key}", limit.of))
+            (!limit.try_acquire(&key)).then(|| format!("limit reached on type {} for key {key}", limit.limit_type))
         };
         let reached: Vec<String> = self.limits.iter().filter_map(reached).collect();
         if reached.is_empty() {
@@ -161,8 +161,8 @@ mod tests {
         plugin.configure(Some(configuration)).map(|()| plugin)
     }
 
-    async fn write(plugin: &EventRateLimit, user: &str, about: &str) -> Result<(), Status> {
-        let event = json!({"metadata": {"name": "e"}, "involvedObject": {"kind": "Pod", "name": about}});
+    async fn write(plugin: &EventRateLimit, user: &str, involved: &str) -> Result<(), Status> {
+        let event = json!({"metadata": {"name": "e"}, "involvedObject": {"kind": "Pod", "name": involved}});
         Write::create("", "events", event).by(UserInfo::new(user, &[])).validate(plugin).await
     }
 
@@ -191,8 +191,8 @@ mod tests {
             {"type": "SourceAndObject", "qps": 1, "burst": 1, "cacheSize": 2},
         ]);
         let plugin = plugin(limits).unwrap();
-        for about in ["p", "q", "r"] {
-            write(&plugin, "a", about).await.unwrap();
+        for involved in ["p", "q", "r"] {
+            write(&plugin, "a", involved).await.unwrap();
         }
         write(&plugin, "a", "p").await.unwrap();
         let rejected = write(&plugin, "a", "p").await.unwrap_err();

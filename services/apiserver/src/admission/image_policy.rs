@@ -15,10 +15,10 @@ use trireme_machinery::{duration, tree};
 use super::{Attributes, Operation, Plugin};
 use crate::lookup_cache::{Digest, LookupCache, digest};
 use crate::pod::{items, text};
-use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
+use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
 
 /// The prefix of audit annotation keys.
-const ANNOTATION: &str = "imagepolicywebhook.image-policy.k8s.io/";
+const ANNOTATION_PREFIX: &str = "imagepolicywebhook.image-policy.k8s.io/";
 /// Pod annotations whose key contains this are sent to the webhook.
 const FORWARDED_ANNOTATIONS: &str = ".image-policy.k8s.io/";
 /// The maximum number of cached responses.
@@ -36,7 +36,7 @@ pub(crate) struct ImagePolicyWebhook {
 
 /// The webhook backend.
 struct ImageBackend {
-    remote: Remote,
+    remote: RemoteWebhook,
     retry: RetryPolicy,
     /// The cache TTLs for allow and for deny responses.
     ttls: [Duration; 2],
@@ -88,13 +88,17 @@ impl ImagePolicyWebhook {
 
 impl ImageBackend {
     fn new(settings: &Settings, clients: &Clients) -> Result<Self, String> {
-        let pause = duration(settings.retry_backoff, MILLISECOND, [1, 5 * MINUTE], 500 * MILLISECOND)?;
-        let yes = duration(settings.allow_ttl, SECOND, [SECOND, 30 * MINUTE], 5 * MINUTE)?;
-        let no = duration(settings.deny_ttl, SECOND, [SECOND, 30 * MINUTE], 30 * SECOND)?;
+        let backoff = duration(settings.retry_backoff, MILLISECOND, [1, 5 * MINUTE], 500 * MILLISECOND)?;
+        let allow_ttl = duration(settings.allow_ttl, SECOND, [SECOND, 30 * MINUTE], 5 * MINUTE)?;
+        let deny_ttl = duration(settings.deny_ttl, SECOND, [SECOND, 30 * MINUTE], 30 * SECOND)?;
         Ok(Self {
-            remote: Remote::load(clients, &settings.kube_config_file)?,
-            retry: RetryPolicy { once: Duration::from_secs(30), pause, always: false },
-            ttls: [yes, no],
+            remote: RemoteWebhook::load(clients, &settings.kube_config_file)?,
+            retry: RetryPolicy {
+                attempt_timeout: Duration::from_secs(30),
+                initial_backoff: backoff,
+                retry_all_errors: false,
+            },
+            ttls: [allow_ttl, deny_ttl],
             default_allow: settings.default_allow,
             cache: LookupCache::new(MAX_CACHED),
         })
@@ -114,9 +118,9 @@ impl ImageBackend {
             "status": {"allowed": false},
         });
         let body = self.remote.call(review.to_string().into(), attributes.context.deadline, &self.retry).await?;
-        let response: ReviewStatus = verdict("ImageReview", &body)?;
-        let [yes, no] = self.ttls;
-        self.cache.put(key, response.clone(), if response.allowed { yes } else { no });
+        let response: ReviewStatus = review_status("ImageReview", &body)?;
+        let [allow_ttl, deny_ttl] = self.ttls;
+        self.cache.put(key, response.clone(), if response.allowed { allow_ttl } else { deny_ttl });
         Ok(response)
     }
 }
@@ -177,21 +181,21 @@ impl Plugin for ImagePolicyWebhook {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
-        let runs = attributes.is("", "pods") || attributes.is_sub("", "pods", "ephemeralcontainers");
-        let Some(backend) = self.backend.as_ref().filter(|_| writes && runs) else { return Ok(()) };
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
+        let is_pod = attributes.is("", "pods") || attributes.is_subresource("", "pods", "ephemeralcontainers");
+        let Some(backend) = self.backend.as_ref().filter(|_| is_write && is_pod) else { return Ok(()) };
         let context = attributes.context;
         let response = match backend.review(&image_review(attributes), attributes).await {
             Ok(response) => response,
             Err(reason) if backend.default_allow => {
                 tracing::warn!(%reason, "image policy webhook failed; admitting the Pod");
-                context.annotate(&format!("{ANNOTATION}failed-open"), "true");
+                context.annotate(&format!("{ANNOTATION_PREFIX}failed-open"), "true");
                 return Ok(());
             }
             Err(reason) => return Err(attributes.forbidden(reason)),
         };
         for (key, value) in response.audit_annotations.iter().flatten() {
-            context.annotate(&format!("{ANNOTATION}{key}"), value);
+            context.annotate(&format!("{ANNOTATION_PREFIX}{key}"), value);
         }
         match (response.allowed, response.reason.as_str()) {
             (true, _) => Ok(()),
@@ -211,11 +215,11 @@ mod tests {
     use super::*;
     use crate::admission::testing::Write;
     use crate::auth::testing::Objects;
-    use crate::webhooks::testing::Loopback;
+    use crate::webhooks::testing::TestWebhook;
 
     /// A backend that denies `bad` images and otherwise responds with this code.
-    async fn server(code: Arc<AtomicU16>) -> Loopback {
-        Loopback::start(move |review| {
+    async fn server(code: Arc<AtomicU16>) -> TestWebhook {
+        TestWebhook::start(move |review| {
             let mut images = items(&review["spec"]["containers"]).map(|container| text(container, "image"));
             let allowed = !images.any(|image| image == "bad");
             let reason = if allowed { "" } else { "not allowed" };
@@ -227,10 +231,10 @@ mod tests {
         .await
     }
 
-    fn plugin(server: &Loopback, more: Value) -> Result<ImagePolicyWebhook, String> {
-        let mut plugin = ImagePolicyWebhook::new(Clients::new(Objects::of(Vec::new())));
+    fn plugin(server: &TestWebhook, overrides: Value) -> Result<ImagePolicyWebhook, String> {
+        let mut plugin = ImagePolicyWebhook::new(Clients::new(Objects::new(Vec::new())));
         let mut settings = json!({"kubeConfigFile": server.kubeconfig(), "retryBackoff": 1});
-        settings.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        settings.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
         plugin.configure(Some(json!({"imagePolicy": settings}))).map(|()| plugin)
     }
 
@@ -262,8 +266,8 @@ mod tests {
         assert_eq!((rejected.code, rejected.message.as_str()), (403, reason));
         // Ephemeral containers are reviewed separately.
         create(pod("ephemeralContainers", &["bad"])).validate(&plugin).await.unwrap();
-        let added = |pod: Value| Write::update("", "pods", pod.clone(), pod).sub("ephemeralcontainers");
-        assert!(added(pod("ephemeralContainers", &["bad"])).validate(&plugin).await.is_err());
+        let add_ephemeral = |pod: Value| Write::update("", "pods", pod.clone(), pod).subresource("ephemeralcontainers");
+        assert!(add_ephemeral(pod("ephemeralContainers", &["bad"])).validate(&plugin).await.is_err());
         // Responses are cached; errors are not.
         code.store(403, Ordering::Relaxed);
         create(pod("containers", &["good", "fine"])).validate(&plugin).await.unwrap();
@@ -290,13 +294,14 @@ mod tests {
     #[tokio::test]
     async fn durations_are_bounded() {
         let server = server(Arc::new(AtomicU16::new(200))).await;
-        let ttls =
-            |more: Value| plugin(&server, more).map(|plugin| plugin.backend.unwrap().ttls.map(|ttl| ttl.as_secs()));
+        let ttls = |overrides: Value| {
+            plugin(&server, overrides).map(|plugin| plugin.backend.unwrap().ttls.map(|ttl| ttl.as_secs()))
+        };
         assert_eq!(ttls(json!({"allowTTL": 0, "denyTTL": -1})).unwrap(), [300, 0]);
         assert_eq!(ttls(json!({"allowTTL": 1800, "denyTTL": 1})).unwrap(), [1800, 1]);
         let reason = "valid value is between 1s and 30m0s, got 30m1s";
         assert_eq!(ttls(json!({"denyTTL": 1801})).unwrap_err(), reason);
-        let mut plugin = ImagePolicyWebhook::new(Clients::new(Objects::of(Vec::new())));
+        let mut plugin = ImagePolicyWebhook::new(Clients::new(Objects::new(Vec::new())));
         assert_eq!(plugin.configure(None).unwrap_err(), "no config specified");
     }
 }

@@ -11,8 +11,8 @@ use trireme_machinery::status::Status;
 use super::{Attributes, Operation, Plugin, default_class};
 use crate::contract::Objects;
 
-const DEFAULT_CLASS: &str = "ingressclass.kubernetes.io/is-default-class";
-const OLD_CLASS: &str = "kubernetes.io/ingress.class";
+const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
+const LEGACY_CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 
 /// Sets the default class on an Ingress that has none.
 pub(crate) struct DefaultIngressClass {
@@ -39,11 +39,13 @@ impl Plugin for DefaultIngressClass {
             return Ok(());
         }
         let ingress = attributes.object();
-        if !ingress["spec"]["ingressClassName"].is_null() || meta::annotation(ingress, OLD_CLASS).is_some() {
+        if !ingress["spec"]["ingressClassName"].is_null()
+            || meta::annotation(ingress, LEGACY_CLASS_ANNOTATION).is_some()
+        {
             return Ok(());
         }
         let classes = self.objects.reader().list(&self.classes, None);
-        let class = default_class::of(&classes, &[DEFAULT_CLASS]);
+        let class = default_class::select(&classes, &[DEFAULT_CLASS_ANNOTATION]);
         if let (Some(class), Some(ingress)) = (class, attributes.object.as_deref_mut()) {
             ingress["spec"]["ingressClassName"] = json!(class);
         }

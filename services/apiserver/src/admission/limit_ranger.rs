@@ -30,7 +30,7 @@ impl LimitRanger {
     }
 
     async fn ranges(&self, attributes: &Attributes<'_>) -> Result<Vec<Value>, Status> {
-        Ok(self.ranges.of(attributes.namespace).await?.iter().map(|range| range.value()).collect())
+        Ok(self.ranges.list(attributes.namespace).await?.iter().map(|range| range.value()).collect())
     }
 }
 
@@ -39,11 +39,11 @@ fn applies(attributes: &Attributes<'_>) -> bool {
     if attributes.old.is_some_and(meta::is_deleting) || attributes.object().is_null() {
         return false;
     }
-    let created = attributes.operation == Operation::Create && attributes.is("", "pods");
-    let resized = attributes.operation == Operation::Update && attributes.is_sub("", "pods", "resize");
-    let claim = matches!(attributes.operation, Operation::Create | Operation::Update)
+    let is_create = attributes.operation == Operation::Create && attributes.is("", "pods");
+    let is_resize = attributes.operation == Operation::Update && attributes.is_subresource("", "pods", "resize");
+    let is_claim = matches!(attributes.operation, Operation::Create | Operation::Update)
         && attributes.is("", "persistentvolumeclaims");
-    created || resized || claim
+    is_create || is_resize || is_claim
 }
 
 #[async_trait]
@@ -81,38 +81,38 @@ impl Plugin for LimitRanger {
     }
 }
 
-fn limits<'a>(range: &'a Value, of: &'a str) -> impl Iterator<Item = &'a Value> {
-    items(&range["spec"]["limits"]).filter(move |limit| limit["type"] == of)
+fn limits<'a>(range: &'a Value, limit_type: &'a str) -> impl Iterator<Item = &'a Value> {
+    items(&range["spec"]["limits"]).filter(move |limit| limit["type"] == limit_type)
 }
 
 fn set_defaults(range: &Value, pod: &mut Value) {
-    let (mut requests, mut maxima) = (serde_json::Map::new(), serde_json::Map::new());
+    let (mut default_requests, mut default_limits) = (serde_json::Map::new(), serde_json::Map::new());
     for limit in limits(range, "Container") {
-        requests.extend(limit["defaultRequest"].as_object().cloned().unwrap_or_default());
-        maxima.extend(limit["default"].as_object().cloned().unwrap_or_default());
+        default_requests.extend(limit["defaultRequest"].as_object().cloned().unwrap_or_default());
+        default_limits.extend(limit["default"].as_object().cloned().unwrap_or_default());
     }
     let mut notes = Vec::new();
-    for (list, what) in [("containers", "container"), ("initContainers", "init container")] {
+    for (list, container_type) in [("containers", "container"), ("initContainers", "init container")] {
         let containers = pod.pointer_mut(&format!("/spec/{list}")).and_then(Value::as_array_mut);
         for container in containers.into_iter().flatten() {
             let name = text(container, "name").to_owned();
             let mut fill = |field: &str, defaults: &serde_json::Map<String, Value>| {
-                let mut set = Vec::new();
+                let mut defaulted = Vec::new();
                 for (resource, amount) in defaults {
                     if container["resources"][field].get(resource).is_none() {
                         container["resources"][field][resource] = amount.clone();
-                        set.push(resource.clone());
+                        defaulted.push(resource.clone());
                     }
                 }
-                set
+                defaulted
             };
-            let set_limits = fill("limits", &maxima);
-            let set_requests = fill("requests", &requests);
+            let set_limits = fill("limits", &default_limits);
+            let set_requests = fill("requests", &default_requests);
             if !set_requests.is_empty() {
-                notes.push(format!("{} request for {what} {name}", set_requests.join(", ")));
+                notes.push(format!("{} request for {container_type} {name}", set_requests.join(", ")));
             }
             if !set_limits.is_empty() {
-                notes.push(format!("{} limit for {what} {name}", set_limits.join(", ")));
+                notes.push(format!("{} limit for {container_type} {name}", set_limits.join(", ")));
             }
         }
     }
@@ -149,32 +149,32 @@ fn check_pod(range: &Value, spec: &Value) -> Vec<String> {
     errors
 }
 
-fn check_all(of: &str, limit: &Value, requested: &Requirements, errors: &mut Vec<String>) {
+fn check_all(limit_type: &str, limit: &Value, requested: &Requirements, errors: &mut Vec<String>) {
     for (resource, bound) in resources::read(&limit["min"]) {
-        errors.extend(below(of, &resource, &bound, requested));
+        errors.extend(check_min(limit_type, &resource, &bound, requested));
     }
     for (resource, bound) in resources::read(&limit["max"]) {
-        errors.extend(above(of, &resource, &bound, requested));
+        errors.extend(check_max(limit_type, &resource, &bound, requested));
     }
     for (resource, bound) in resources::read(&limit["maxLimitRequestRatio"]) {
-        errors.extend(ratio(of, &resource, &bound, requested));
+        errors.extend(check_ratio(limit_type, &resource, &bound, requested));
     }
 }
 
 fn check_claim(range: &Value, spec: &Value) -> Vec<String> {
-    const OF: &str = "PersistentVolumeClaim";
+    const LIMIT_TYPE: &str = "PersistentVolumeClaim";
     let requested =
         Requirements { requests: resources::read(&spec["resources"]["requests"]), limits: Resources::new() };
     let mut errors = Vec::new();
-    for limit in limits(range, OF) {
+    for limit in limits(range, LIMIT_TYPE) {
         for (resource, bound) in resources::read(&limit["min"]) {
-            errors.extend(below(OF, &resource, &bound, &requested));
+            errors.extend(check_min(LIMIT_TYPE, &resource, &bound, &requested));
         }
         for (resource, bound) in resources::read(&limit["max"]) {
-            let start = format!("maximum {resource} usage per {OF} is {bound}");
+            let prefix = format!("maximum {resource} usage per {LIMIT_TYPE} is {bound}");
             match requested.requests.get(&resource) {
-                None => errors.push(format!("{start}.  No request is specified")),
-                Some(request) if *request > bound => errors.push(format!("{start}, but request is {request}")),
+                None => errors.push(format!("{prefix}.  No request is specified")),
+                Some(request) if *request > bound => errors.push(format!("{prefix}, but request is {request}")),
                 Some(_) => {}
             }
         }
@@ -182,41 +182,41 @@ fn check_claim(range: &Value, spec: &Value) -> Vec<String> {
     errors
 }
 
-fn below(of: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
-    let start = format!("minimum {resource} usage per {of} is {bound}");
+fn check_min(limit_type: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
+    let prefix = format!("minimum {resource} usage per {limit_type} is {bound}");
     let Some(request) = requested.requests.get(resource) else {
-        return Some(format!("{start}.  No request is specified"));
+        return Some(format!("{prefix}.  No request is specified"));
     };
     if request < bound {
-        return Some(format!("{start}, but request is {request}"));
+        return Some(format!("{prefix}, but request is {request}"));
     }
     let limit = requested.limits.get(resource).filter(|limit| *limit < bound)?;
-    Some(format!("{start}, but limit is {limit}"))
+    Some(format!("{prefix}, but limit is {limit}"))
 }
 
-fn above(of: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
-    let start = format!("maximum {resource} usage per {of} is {bound}");
-    let Some(limit) = requested.limits.get(resource) else { return Some(format!("{start}.  No limit is specified")) };
+fn check_max(limit_type: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
+    let prefix = format!("maximum {resource} usage per {limit_type} is {bound}");
+    let Some(limit) = requested.limits.get(resource) else { return Some(format!("{prefix}.  No limit is specified")) };
     if limit > bound {
-        return Some(format!("{start}, but limit is {limit}"));
+        return Some(format!("{prefix}, but limit is {limit}"));
     }
     let request = requested.requests.get(resource).filter(|request| *request > bound)?;
-    Some(format!("{start}, but request is {request}"))
+    Some(format!("{prefix}, but request is {request}"))
 }
 
-fn ratio(of: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
-    let start = format!("{resource} max limit to request ratio per {of} is {bound}");
+fn check_ratio(limit_type: &str, resource: &str, bound: &Quantity, requested: &Requirements) -> Option<String> {
+    let prefix = format!("{resource} max limit to request ratio per {limit_type} is {bound}");
     // Use whole milli-units, which floats represent exactly. Otherwise 2.1 / 0.7 would exceed 3.
     let milli = |amount: &Quantity| (amount.as_f64() * 1000.0).round().max(1.0);
-    let set = |resources: &Resources| resources.get(resource).filter(|amount| !amount.is_zero()).map(milli);
-    let Some(request) = set(&requested.requests) else {
-        return Some(format!("{start}, but no request is specified or request is 0"));
+    let nonzero_milli = |resources: &Resources| resources.get(resource).filter(|amount| !amount.is_zero()).map(milli);
+    let Some(request) = nonzero_milli(&requested.requests) else {
+        return Some(format!("{prefix}, but no request is specified or request is 0"));
     };
-    let Some(limit) = set(&requested.limits) else {
-        return Some(format!("{start}, but no limit is specified or limit is 0"));
+    let Some(limit) = nonzero_milli(&requested.limits) else {
+        return Some(format!("{prefix}, but no limit is specified or limit is 0"));
     };
     let ratio = limit / request;
-    (ratio * 1000.0 > milli(bound)).then(|| format!("{start}, but provided ratio is {ratio:.6}"))
+    (ratio * 1000.0 > milli(bound)).then(|| format!("{prefix}, but provided ratio is {ratio:.6}"))
 }
 
 #[cfg(test)]
@@ -238,23 +238,23 @@ mod tests {
         let max = range(json!({"type": "Container", "max": {"cpu": "500m"}}));
         let spec = json!({"containers": [container(json!({}), json!({"cpu": "1"}))]});
         assert_eq!(check_pod(&max, &spec), ["maximum cpu usage per Container is 500m, but limit is 1"]);
-        let times = range(json!({"type": "Container", "maxLimitRequestRatio": {"cpu": "2"}}));
+        let max_ratio = range(json!({"type": "Container", "maxLimitRequestRatio": {"cpu": "2"}}));
         let spec = json!({"containers": [container(json!({"cpu": "100m"}), json!({"cpu": "1"}))]});
         assert_eq!(
-            check_pod(&times, &spec),
+            check_pod(&max_ratio, &spec),
             ["cpu max limit to request ratio per Container is 2, but provided ratio is 10.000000"]
         );
     }
 
     #[tokio::test]
-    async fn a_range_that_the_cache_lacks_is_read_from_the_store() {
+    async fn uncached_range_is_read_from_the_store() {
         let mut range = range(json!({"type": "Pod", "max": {"cpu": "1"}}));
         range["apiVersion"] = json!("v1");
         range["kind"] = json!("LimitRange");
         range["metadata"] = json!({"name": "r", "namespace": "new"});
         let registry = trireme_kinds::Registry::builtin();
         let ranges = registry.by_resource("", "v1", "limitranges").unwrap();
-        let plugin = LimitRanger::new(FakeStore::unseen(vec![range]), ranges);
+        let plugin = LimitRanger::new(FakeStore::uncached(vec![range]), ranges);
         let pod =
             json!({"metadata": {"name": "p"}, "spec": {"containers": [container(json!({}), json!({"cpu": "2"}))]}});
         let rejected = validate_pod(&plugin, pod).await.unwrap_err();
@@ -277,11 +277,11 @@ mod tests {
     }
 
     #[test]
-    fn a_ratio_may_be_reached() {
-        let times = range(json!({"type": "Container", "maxLimitRequestRatio": {"cpu": "3"}}));
+    fn ratio_limit_is_inclusive() {
+        let max_ratio = range(json!({"type": "Container", "maxLimitRequestRatio": {"cpu": "3"}}));
         for request in 1..1000 {
             let cpu = |milli: u32| json!({"cpu": format!("{milli}m")});
-            let errors = check_pod(&times, &json!({"containers": [container(cpu(request), cpu(3 * request))]}));
+            let errors = check_pod(&max_ratio, &json!({"containers": [container(cpu(request), cpu(3 * request))]}));
             assert!(errors.is_empty(), "{errors:?}");
         }
     }

@@ -1,7 +1,7 @@
 //! Looks up the LimitRanges and ResourceQuotas of a namespace.
 //!
-//! A namespace without any in the cache may have one that the cache has not seen yet. Upstream queries the store for each
-//! such namespace. Here the cache is synchronized with the store instead, once for all concurrent lookups.
+//! A namespace without any in the cache may have one that the cache has not seen yet. Upstream queries the store for
+//! each such namespace. Here the cache is synchronized with the store instead, once for all concurrent lookups.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,26 +22,26 @@ pub(super) struct Limits {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
     /// The cache contains everything that was in the store at this time.
-    caught_up: Mutex<Option<Instant>>,
+    synced_at: Mutex<Option<Instant>>,
 }
 
 impl Limits {
     /// Looks up objects of `kind`.
     pub(super) fn new(objects: Arc<dyn Objects>, kind: Arc<Kind>) -> Self {
-        Self { objects, kind, caught_up: Mutex::default() }
+        Self { objects, kind, synced_at: Mutex::default() }
     }
 
     /// The limits of a namespace.
-    pub(super) async fn of(&self, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
+    pub(super) async fn list(&self, namespace: &str) -> Result<Vec<Arc<Stored>>, Status> {
         let cached = || self.objects.reader().list(&self.kind, Some(namespace));
         let now = Instant::now();
-        let is_fresh = self.caught_up.lock().is_some_and(|at| now - at < MAX_STALENESS);
+        let is_fresh = self.synced_at.lock().is_some_and(|at| now - at < MAX_STALENESS);
         let found = cached();
         if is_fresh || !found.is_empty() {
             return Ok(found);
         }
         if self.objects.catch_up().await? {
-            self.caught_up.lock().replace(now);
+            self.synced_at.lock().replace(now);
             return Ok(cached());
         }
         self.objects.list(&self.kind, namespace).await
@@ -61,14 +61,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn namespaces_without_limits_share_one_store_read() {
         let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "a"}});
-        let store = FakeStore::seen(vec![quota]);
+        let store = FakeStore::cached(vec![quota]);
         let limits = Limits::new(store.clone(), Registry::builtin().by_resource("", "v1", "resourcequotas").unwrap());
         for (namespace, found, waits) in [("a", 1, 0), ("b", 0, 1), ("c", 0, 1), ("a", 1, 1)] {
-            assert_eq!(limits.of(namespace).await.unwrap().len(), found);
-            assert_eq!(store.waits.load(Ordering::Relaxed), waits, "{namespace}");
+            assert_eq!(limits.list(namespace).await.unwrap().len(), found);
+            assert_eq!(store.catch_up_calls.load(Ordering::Relaxed), waits, "{namespace}");
         }
         tokio::time::advance(MAX_STALENESS).await;
-        assert!(limits.of("b").await.unwrap().is_empty());
-        assert_eq!(store.waits.load(Ordering::Relaxed), 2, "the cache is too stale");
+        assert!(limits.list("b").await.unwrap().is_empty());
+        assert_eq!(store.catch_up_calls.load(Ordering::Relaxed), 2, "the cache is too stale");
     }
 }

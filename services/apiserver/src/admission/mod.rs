@@ -1,11 +1,11 @@
 //! Admission plugins, which mutate or reject writes between decoding and persisting.
 //!
 //! A [`Chain`] runs the mutating plugins and then, after the object has been validated, the validating ones. It uses
-//! upstream's order and stops at the first rejection. If a webhook or a policy has changed the object, the mutating plugins
-//! run a second time ([`reinvocation`]). [`quota`] runs last, because it charges usage.
+//! upstream's order and stops at the first rejection. If a webhook or a policy has changed the object, the mutating
+//! plugins run a second time ([`reinvocation`]). [`quota`] runs last, because it charges usage.
 //!
-//! Plugins read the watch cache and hold no state that another replica needs. Some run only if `--enable-admission-plugins`
-//! names them, and some take settings from `--admission-control-config-file`.
+//! Plugins read the watch cache and hold no state that another replica needs. Some run only if
+//! `--enable-admission-plugins` names them, and some take settings from `--admission-control-config-file`.
 
 mod attributes;
 mod chain;
@@ -24,7 +24,7 @@ pub(crate) mod image_policy;
 pub(crate) mod ingress_class;
 pub(crate) mod limit_ranger;
 mod limits;
-mod managers;
+mod managed_fields;
 pub(crate) mod matching;
 pub(crate) mod namespace;
 pub(crate) mod node_audiences;

@@ -12,7 +12,7 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::{Context, Objects, Stored};
 
 /// Namespaces that cannot be deleted.
-pub(crate) const IMMORTAL: [&str; 3] = ["default", "kube-system", "kube-public"];
+pub(crate) const IMMORTAL_NAMESPACES: [&str; 3] = ["default", "kube-system", "kube-public"];
 
 /// Looks up namespaces, including those that the cache has not seen yet.
 #[derive(Clone)]
@@ -55,14 +55,14 @@ impl Plugin for NamespaceLifecycle {
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         if attributes.is_namespaces() {
-            if attributes.operation == Operation::Delete && IMMORTAL.contains(&attributes.name) {
+            if attributes.operation == Operation::Delete && IMMORTAL_NAMESPACES.contains(&attributes.name) {
                 let resource = attributes.kind.group_resource();
                 return Err(Status::forbidden(&resource, attributes.name, "this namespace may not be deleted"));
             }
             return Ok(());
         }
-        let review = attributes.is("authorization.k8s.io", "localsubjectaccessreviews");
-        if attributes.namespace.is_empty() || attributes.operation != Operation::Create || review {
+        let is_review = attributes.is("authorization.k8s.io", "localsubjectaccessreviews");
+        if attributes.namespace.is_empty() || attributes.operation != Operation::Create || is_review {
             return Ok(());
         }
         let namespace = self.namespaces.get(attributes.namespace).await?;
@@ -128,8 +128,8 @@ impl Plugin for NamespaceAutoProvision {
 
     async fn mutate(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         let name = attributes.namespace;
-        let creates = attributes.operation == Operation::Create && !attributes.dry_run;
-        if !creates || name.is_empty() || attributes.is_namespaces() {
+        let is_create = attributes.operation == Operation::Create && !attributes.dry_run;
+        if !is_create || name.is_empty() || attributes.is_namespaces() {
             return Ok(());
         }
         let Namespaces { objects, kind } = &self.namespaces;
@@ -153,50 +153,50 @@ mod tests {
     use super::*;
     use crate::admission::testing::{FakeStore, Write};
 
-    fn over(store: &Arc<FakeStore>) -> Namespaces {
+    fn namespaces(store: &Arc<FakeStore>) -> Namespaces {
         Namespaces::new(store.clone(), Registry::builtin().by_resource("", "v1", "namespaces").unwrap())
     }
 
-    fn known() -> Vec<serde_json::Value> {
+    fn existing() -> Vec<serde_json::Value> {
         vec![json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "new"}})]
     }
 
-    fn map() -> Write {
+    fn config_map() -> Write {
         Write::create("", "configmaps", json!({"metadata": {"name": "m"}}))
     }
 
     #[tokio::test]
     async fn writes_require_an_existing_namespace() {
-        let exists = |store: &Arc<FakeStore>| NamespaceExists::new(over(store));
-        map().validate(&exists(&FakeStore::unseen(known()))).await.unwrap();
-        let missing = map().validate(&exists(&FakeStore::seen(Vec::new()))).await.unwrap_err();
+        let exists = |store: &Arc<FakeStore>| NamespaceExists::new(namespaces(store));
+        config_map().validate(&exists(&FakeStore::uncached(existing()))).await.unwrap();
+        let missing = config_map().validate(&exists(&FakeStore::cached(Vec::new()))).await.unwrap_err();
         assert_eq!((missing.code, missing.message.as_str()), (404, "namespaces \"new\" not found"));
         let namespace = Write::create("", "namespaces", json!({"metadata": {"name": "new"}}));
-        namespace.validate(&exists(&FakeStore::seen(Vec::new()))).await.unwrap();
+        namespace.validate(&exists(&FakeStore::cached(Vec::new()))).await.unwrap();
     }
 
     #[tokio::test]
     async fn creates_a_missing_namespace() {
-        let store = FakeStore::seen(Vec::new());
-        let plugin = NamespaceAutoProvision::new(over(&store));
-        map().dry().mutate(&plugin).await.unwrap();
+        let store = FakeStore::cached(Vec::new());
+        let plugin = NamespaceAutoProvision::new(namespaces(&store));
+        config_map().dry_run().mutate(&plugin).await.unwrap();
         assert!(store.created().is_empty(), "a dry run creates nothing");
-        map().mutate(&plugin).await.unwrap();
-        assert_eq!(store.created(), known());
-        let store = FakeStore::seen(known());
-        map().mutate(&NamespaceAutoProvision::new(over(&store))).await.unwrap();
+        config_map().mutate(&plugin).await.unwrap();
+        assert_eq!(store.created(), existing());
+        let store = FakeStore::cached(existing());
+        config_map().mutate(&NamespaceAutoProvision::new(namespaces(&store))).await.unwrap();
         assert!(store.created().is_empty());
     }
 
     /// Upstream's `accessReviewResources` matches on the group too.
     #[tokio::test]
     async fn only_a_real_access_review_needs_no_namespace() {
-        let plugin = NamespaceLifecycle::new(over(&FakeStore::seen(Vec::new())));
+        let plugin = NamespaceLifecycle::new(namespaces(&FakeStore::cached(Vec::new())));
         let review =
             Registry::builtin().by_resource("authorization.k8s.io", "v1", "localsubjectaccessreviews").unwrap();
-        let mut namesake = Kind::clone(&review);
-        namesake.group = "example.com".to_owned();
-        Write::of(review, json!({})).mutate(&plugin).await.unwrap();
-        assert_eq!(Write::of(Arc::new(namesake), json!({})).mutate(&plugin).await.unwrap_err().code, 404);
+        let mut other_group = Kind::clone(&review);
+        other_group.group = "example.com".to_owned();
+        Write::new(review, json!({})).mutate(&plugin).await.unwrap();
+        assert_eq!(Write::new(Arc::new(other_group), json!({})).mutate(&plugin).await.unwrap_err().code, 404);
     }
 }

@@ -56,31 +56,32 @@ impl Audiences {
         let audiences: Vec<&Value> = items(&a.object()["spec"]["audiences"]).collect();
         let audience = match audiences.as_slice() {
             [] => "",
-            [one] => one.as_str().unwrap_or_default(),
+            [audience] => audience.as_str().unwrap_or_default(),
             _ => return Err("node may only request 0 or 1 audiences".into()),
         };
-        let mut unknown = Vec::new();
+        let mut errors = Vec::new();
         for volume in items(&pod["spec"]["volumes"]) {
             let mut sources = items(&volume["projected"]["sources"]).map(|source| &source["serviceAccountToken"]);
             if sources.any(|token| token.is_object() && text(token, "audience") == audience) {
                 return Ok(());
             }
-            match self.driver(pod, volume).and_then(|driver| self.wants(driver.as_deref(), audience)) {
+            match self.driver(pod, volume).and_then(|driver| self.driver_requests_audience(driver.as_deref(), audience))
+            {
                 Ok(true) => return Ok(()),
                 Ok(false) => {}
-                Err(reason) => unknown.push(reason),
+                Err(reason) => errors.push(reason),
             }
         }
-        if !unknown.is_empty() {
-            unknown.dedup();
-            let reason = if unknown.len() == 1 { unknown.remove(0) } else { format!("[{}]", unknown.join(", ")) };
+        if !errors.is_empty() {
+            errors.dedup();
+            let reason = if errors.len() == 1 { errors.remove(0) } else { format!("[{}]", errors.join(", ")) };
             return Err(format!("error validating audience {}: {reason}", quote(audience)));
         }
-        let requested = auth::Attributes {
+        let access = auth::Attributes {
             version: &a.kind.version,
             ..auth::Attributes::resource(VERB, &a.kind.group, audience).named(a.namespace, a.name)
         };
-        if self.authorizer.authorize(a.context, &requested).await.allowed() {
+        if self.authorizer.authorize(a.context, &access).await.allowed() {
             return Ok(());
         }
         let user = &a.context.user.name;
@@ -106,7 +107,7 @@ impl Audiences {
     }
 
     /// Whether the driver requests tokens for this audience.
-    fn wants(&self, driver: Option<&str>, audience: &str) -> Result<bool, String> {
+    fn driver_requests_audience(&self, driver: Option<&str>, audience: &str) -> Result<bool, String> {
         let Some(driver) = driver.filter(|driver| !driver.is_empty()) else { return Ok(false) };
         let driver = self.read(&self.drivers, "", driver)?;
         Ok(items(&driver["spec"]["tokenRequests"]).any(|request| text(request, "audience") == audience))
@@ -146,7 +147,7 @@ mod tests {
     }
 
     async fn admit(objects: Vec<Value>, audiences: &[&str]) -> Result<(), String> {
-        let store = FakeStore::seen(objects);
+        let store = FakeStore::cached(objects);
         let registry = Registry::builtin();
         let kind = |plural| registry.by_resource("", "v1", plural).unwrap();
         let drivers = registry.by_resource("storage.k8s.io", "v1", "csidrivers").unwrap();
@@ -186,15 +187,15 @@ mod tests {
     #[tokio::test]
     async fn a_node_gets_tokens_for_audiences_of_its_pods_volumes_only() {
         let token = |token: Value| json!([{"name": "t", "projected": {"sources": [{"serviceAccountToken": token}]}}]);
-        let own = pod(token(json!({"path": "token"})));
-        assert_eq!(admit(vec![own.clone()], &[]).await, Ok(()));
+        let default_pod = pod(token(json!({"path": "token"})));
+        assert_eq!(admit(vec![default_pod.clone()], &[]).await, Ok(()));
         let rejected = "serviceaccounts \"sa\" is forbidden: system:node:n1 is not authorized to request tokens for audience \"vault\"";
-        assert_eq!(admit(vec![own], &["vault"]).await.unwrap_err(), rejected);
+        assert_eq!(admit(vec![default_pod], &["vault"]).await.unwrap_err(), rejected);
         let vault = pod(token(json!({"path": "token", "audience": "vault"})));
         assert_eq!(admit(vec![vault.clone()], &["vault"]).await, Ok(()));
         assert!(admit(vec![vault.clone()], &[]).await.unwrap_err().ends_with("for audience \"\""));
-        let several = admit(vec![vault], &["vault", "other"]).await.unwrap_err();
-        assert!(several.ends_with("node may only request 0 or 1 audiences"), "{several}");
+        let error = admit(vec![vault], &["vault", "other"]).await.unwrap_err();
+        assert!(error.ends_with("node may only request 0 or 1 audiences"), "{error}");
     }
 
     #[tokio::test]
@@ -205,9 +206,9 @@ mod tests {
         });
         let inline = pod(json!([{"name": "v", "csi": {"driver": "d"}}]));
         assert_eq!(admit(vec![inline.clone(), driver.clone()], &["vault"]).await, Ok(()));
-        let unknown = admit(vec![inline], &["vault"]).await.unwrap_err();
+        let error = admit(vec![inline], &["vault"]).await.unwrap_err();
         let reason = "error validating audience \"vault\": csidriver.storage.k8s.io \"d\" not found";
-        assert!(unknown.ends_with(reason), "{unknown}");
+        assert!(error.ends_with(reason), "{error}");
         let claim = json!({
             "apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "p-v", "namespace": "ns"},
             "spec": {"volumeName": "pv"},

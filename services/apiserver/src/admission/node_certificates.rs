@@ -1,7 +1,7 @@
 //! Restricts the PodCertificateRequests that a kubelet creates.
 //!
-//! A request must describe a Pod on that node. Its signer must be named by one of the Pod's volumes, or be granted by the
-//! verb `request-serviceaccounts-podcertificate-signer`.
+//! A request must describe a Pod on that node. Its signer must be named by one of the Pod's volumes, or be granted by
+//! the verb `request-serviceaccounts-podcertificate-signer`.
 
 use std::sync::Arc;
 
@@ -50,29 +50,29 @@ impl PodCertificates {
             return Err(a.forbidden(format!("unexpected subresource {}", a.subresource)));
         }
         let spec = &a.object()["spec"];
-        let requested = |key: &str| text(spec, key);
-        let of_node = requested("nodeName");
-        if of_node != node {
+        let spec_field = |key: &str| text(spec, key);
+        let node_name = spec_field("nodeName");
+        if node_name != node {
             return Err(a.forbidden(format!(
                 "PodCertificateRequest.Spec.NodeName={}, which is not the requesting node {}",
-                quote(of_node),
+                quote(node_name),
                 quote(node)
             )));
         }
-        let name = format!("{}/{}", a.namespace, requested("podName"));
-        let of_pod = format!("PodCertificateRequest for pod {}", quote(&name));
+        let name = format!("{}/{}", a.namespace, spec_field("podName"));
+        let prefix = format!("PodCertificateRequest for pod {}", quote(&name));
         // The errors below may be caused by a stale cache. They are not Forbidden errors, so that the kubelet retries.
-        let known = self.read(&self.nodes, "", node)?;
-        if meta::uid(&known) != requested("nodeUID") {
-            let (uid, known) = (quote(requested("nodeUID")), quote(meta::uid(&known)));
-            let reason = format!("{of_pod} names node UID {uid}, inconsistent with the running node ({known})");
+        let node_object = self.read(&self.nodes, "", node)?;
+        if meta::uid(&node_object) != spec_field("nodeUID") {
+            let (uid, actual) = (quote(spec_field("nodeUID")), quote(meta::uid(&node_object)));
+            let reason = format!("{prefix} names node UID {uid}, inconsistent with the running node ({actual})");
             return Err(Status::internal(reason));
         }
-        let pod = self.read(&self.pods, a.namespace, requested("podName"))?;
-        if meta::uid(&pod) != requested("podUID") {
-            let (uid, known) = (quote(requested("podUID")), quote(meta::uid(&pod)));
+        let pod = self.read(&self.pods, a.namespace, spec_field("podName"))?;
+        if meta::uid(&pod) != spec_field("podUID") {
+            let (uid, actual) = (quote(spec_field("podUID")), quote(meta::uid(&pod)));
             return Err(Status::internal(format!(
-                "{of_pod} contains pod UID ({uid}) which differs from running pod {known}"
+                "{prefix} contains pod UID ({uid}) which differs from running pod {actual}"
             )));
         }
         if text(&pod["spec"], "nodeName") != node {
@@ -85,41 +85,41 @@ impl PodCertificates {
         if pod::is_mirror(&pod) {
             return Err(a.forbidden(format!("pod {} is a mirror pod", quote(&name))));
         }
-        let (account, own) = (requested("serviceAccountName"), text(&pod["spec"], "serviceAccountName"));
-        if account != own {
+        let (account, pod_account) = (spec_field("serviceAccountName"), text(&pod["spec"], "serviceAccountName"));
+        if account != pod_account {
             return Err(a.forbidden(format!(
-                "{of_pod} contains serviceAccountName ({}) that differs from running pod ({})",
+                "{prefix} contains serviceAccountName ({}) that differs from running pod ({})",
                 quote(account),
-                quote(own)
+                quote(pod_account)
             )));
         }
-        let known = self.read(&self.accounts, a.namespace, account)?;
-        if meta::uid(&known) != requested("serviceAccountUID") {
-            let (uid, known) = (quote(requested("serviceAccountUID")), quote(meta::uid(&known)));
+        let service_account = self.read(&self.accounts, a.namespace, account)?;
+        if meta::uid(&service_account) != spec_field("serviceAccountUID") {
+            let (uid, actual) = (quote(spec_field("serviceAccountUID")), quote(meta::uid(&service_account)));
             return Err(Status::internal(format!(
-                "{of_pod} names service account UID {uid}, which differs from the running service account ({known})"
+                "{prefix} names service account UID {uid}, which differs from the running service account ({actual})"
             )));
         }
-        self.signer(&pod, a).await
+        self.check_signer(&pod, a).await
     }
 
-    async fn signer(&self, pod: &Value, a: &Attributes<'_>) -> Result<(), Status> {
+    async fn check_signer(&self, pod: &Value, a: &Attributes<'_>) -> Result<(), Status> {
         let spec = &a.object()["spec"];
         let signer = text(spec, "signerName");
-        let is_named = items(&pod["spec"]["volumes"])
+        let is_mounted = items(&pod["spec"]["volumes"])
             .flat_map(|volume| items(&volume["projected"]["sources"]))
             .any(|source| text(&source["podCertificate"], "signerName") == signer);
-        if is_named {
+        if is_mounted {
             return Ok(());
         }
         // Resource names cannot contain slashes.
         let resource = signer.replace('/', ":");
-        let requested = auth::Attributes {
+        let access = auth::Attributes {
             version: &a.kind.version,
             ..auth::Attributes::resource(VERB, &a.kind.group, &resource)
                 .named(a.namespace, text(spec, "serviceAccountName"))
         };
-        if self.authorizer.authorize(a.context, &requested).await.allowed() {
+        if self.authorizer.authorize(a.context, &access).await.allowed() {
             return Ok(());
         }
         let name = quote(&format!("{}/{}", a.namespace, text(spec, "podName")));
@@ -131,8 +131,10 @@ impl PodCertificates {
     fn read(&self, kind: &Kind, namespace: &str, name: &str) -> Result<Value, Status> {
         let found = self.objects.reader().get(kind, namespace, name).map(|stored| stored.value());
         found.ok_or_else(|| {
-            let (what, name) = (GroupResource::new(&*kind.group, kind.kind.to_lowercase()), quote(name));
-            Status::internal(format!("while retrieving {what} {name} named in the PodCertificateRequest: not found"))
+            let (resource, name) = (GroupResource::new(&*kind.group, kind.kind.to_lowercase()), quote(name));
+            Status::internal(format!(
+                "while retrieving {resource} {name} named in the PodCertificateRequest: not found"
+            ))
         })
     }
 }
@@ -161,7 +163,7 @@ mod tests {
 
     /// The result for a valid request from node n1 with these changes applied.
     async fn admit(change: &[(&str, &str)]) -> Result<(), String> {
-        let store = FakeStore::seen(objects());
+        let store = FakeStore::cached(objects());
         let kind = |plural| Registry::builtin().by_resource("", "v1", plural).unwrap();
         let (pods, nodes, accounts) = (kind("pods"), kind("nodes"), kind("serviceaccounts"));
         let validator = PodCertificates::new(store.clone(), authorizer(&store), pods, nodes, accounts);

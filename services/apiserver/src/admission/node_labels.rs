@@ -30,10 +30,10 @@ fn is_forbidden_label(label: &str) -> bool {
     if in_domain(namespace, "node-restriction.kubernetes.io") {
         return true;
     }
-    let kubernetes = in_domain(namespace, "kubernetes.io") || in_domain(namespace, "k8s.io");
-    let kubelets =
+    let is_kubernetes_label = in_domain(namespace, "kubernetes.io") || in_domain(namespace, "k8s.io");
+    let is_kubelet_label =
         KUBELET_LABELS.contains(&label) || KUBELET_LABEL_DOMAINS.iter().any(|domain| in_domain(namespace, domain));
-    kubernetes && !kubelets
+    is_kubernetes_label && !is_kubelet_label
 }
 
 /// The changed labels that a kubelet may not modify, joined into one string.

@@ -1,7 +1,7 @@
 //! Finds references to API objects in a mirror Pod, as upstream's `HasAPIObjectReference` does.
 //!
-//! A mirror Pod may have none, because a node creates it and may read whatever its Pods refer to. Unknown volume types are
-//! rejected.
+//! A mirror Pod may have none, because a node creates it and may read whatever its Pods refer to. Unknown volume types
+//! are rejected.
 
 use serde_json::Value;
 use trireme_machinery::go::quote;
@@ -34,7 +34,7 @@ const SELF_CONTAINED: [&str; 22] = [
     "vsphereVolume",
 ];
 /// Volume types and projected sources, with the resource that each references.
-const REFERRING: [(&str, &str); 7] = [
+const REFERENCING_SOURCES: [(&str, &str); 7] = [
     ("csi", "csidrivers (via CSI volumes)"),
     ("glusterfs", "endpoints (via glusterFS volumes)"),
     ("persistentVolumeClaim", "persistentvolumeclaims"),
@@ -45,24 +45,25 @@ const REFERRING: [(&str, &str); 7] = [
 ];
 
 /// The first resource that a Pod's spec references, or an error if that cannot be determined.
-pub(super) fn references(spec: &Value) -> Result<Option<&'static str>, String> {
+pub(super) fn first_reference(spec: &Value) -> Result<Option<&'static str>, String> {
     let direct = [
         (!text(spec, "serviceAccountName").is_empty(), "serviceaccounts"),
         (pod::secret_names(spec).next().is_some(), "secrets"),
         (pod::config_map_names(spec).next().is_some(), "configmaps"),
         (items(&spec["resourceClaims"]).next().is_some(), "resourceclaims"),
     ];
-    if let Some((_, what)) = direct.into_iter().find(|(is_used, _)| *is_used) {
-        return Ok(Some(what));
+    if let Some((_, resource)) = direct.into_iter().find(|(is_used, _)| *is_used) {
+        return Ok(Some(resource));
     }
     for volume in items(&spec["volumes"]) {
-        for source in pod::sources(volume) {
-            if let Some((_, what)) = REFERRING.into_iter().find(|(field, _)| source[field].is_object()) {
-                return Ok(Some(what));
+        for source in pod::volume_sources(volume) {
+            if let Some((_, resource)) = REFERENCING_SOURCES.into_iter().find(|(field, _)| source[field].is_object()) {
+                return Ok(Some(resource));
             }
             if !source["projected"].is_object() && !SELF_CONTAINED.iter().any(|field| source[field].is_object()) {
-                let what = if source == volume { "volume type for volume " } else { "source for projected volume" };
-                return Err(format!("unknown {what} {}", quote(text(volume, "name"))));
+                let description =
+                    if source == volume { "volume type for volume " } else { "source for projected volume" };
+                return Err(format!("unknown {description} {}", quote(text(volume, "name"))));
             }
         }
     }
@@ -88,8 +89,8 @@ mod tests {
             (projected(json!({"podCertificate": {}})), Ok(Some("podcertificates"))),
             (projected(json!({})), Err("unknown source for projected volume \"v\"")),
         ] {
-            assert_eq!(references(&json!({"volumes": [volume]})), expected.map_err(str::to_owned));
+            assert_eq!(first_reference(&json!({"volumes": [volume]})), expected.map_err(str::to_owned));
         }
-        assert_eq!(references(&json!({"serviceAccountName": "x"})), Ok(Some("serviceaccounts")));
+        assert_eq!(first_reference(&json!({"serviceAccountName": "x"})), Ok(Some("serviceaccounts")));
     }
 }

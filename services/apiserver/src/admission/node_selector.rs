@@ -13,16 +13,16 @@ use super::namespace::Namespaces;
 use super::{Attributes, Operation, Plugin};
 
 const ANNOTATION: &str = "scheduler.alpha.kubernetes.io/node-selector";
-const CONFIGURATION: &str = "podNodeSelectorPluginConfig";
+const CONFIG_KEY: &str = "podNodeSelectorPluginConfig";
 /// The key of the default selector, for namespaces that have none.
-const DEFAULT: &str = "clusterDefaultNodeSelector";
+const DEFAULT_SELECTOR_KEY: &str = "clusterDefaultNodeSelector";
 
 type Labels = BTreeMap<String, String>;
 
 /// The `PodNodeSelector` admission plugin.
 pub(crate) struct PodNodeSelector {
     namespaces: Namespaces,
-    /// The cluster's selector allowlist per namespace, and [`DEFAULT`].
+    /// The cluster's selector allowlist per namespace, and [`DEFAULT_SELECTOR_KEY`].
     cluster: BTreeMap<String, String>,
 }
 
@@ -34,25 +34,26 @@ impl PodNodeSelector {
     }
 
     /// The node selector required of a namespace's Pods.
-    async fn wanted(&self, namespace: &str) -> Result<Labels, Status> {
+    async fn namespace_selector(&self, namespace: &str) -> Result<Labels, Status> {
         let found = self.namespaces.get(namespace).await;
         let found = found.map_err(|_| Status::internal(format!("namespace {namespace} does not exist")))?.value();
-        let own = meta::annotation(&found, ANNOTATION);
-        parse(own.or(self.cluster.get(DEFAULT).map(String::as_str)).unwrap_or_default()).map_err(unclassified)
+        let annotation = meta::annotation(&found, ANNOTATION);
+        parse(annotation.or(self.cluster.get(DEFAULT_SELECTOR_KEY).map(String::as_str)).unwrap_or_default())
+            .map_err(unclassified)
     }
 
-    fn check_allowed(&self, attributes: &Attributes<'_>, wanted: &Labels) -> Result<(), Status> {
-        let rejected = |reason: &str| {
+    fn check_allowed(&self, attributes: &Attributes<'_>, required: &Labels) -> Result<(), Status> {
+        let forbidden = |reason: &str| {
             Status::forbidden(&attributes.kind.group_resource(), meta::name(attributes.object()), reason)
         };
-        let chosen = selector(attributes.object());
-        if chosen.iter().any(|(key, value)| wanted.get(key).is_some_and(|wanted| wanted != value)) {
-            return Err(rejected("pod node label selector conflicts with its namespace node label selector"));
+        let pod_selector = selector(attributes.object());
+        if pod_selector.iter().any(|(key, value)| required.get(key).is_some_and(|required| required != value)) {
+            return Err(forbidden("pod node label selector conflicts with its namespace node label selector"));
         }
         let allowed = self.cluster.get(attributes.namespace).map(String::as_str).unwrap_or_default();
         let allowed = parse(allowed).map_err(unclassified)?;
-        if !allowed.is_empty() && chosen.iter().any(|(key, value)| allowed.get(key) != Some(value)) {
-            return Err(rejected("pod node label selector labels conflict with its namespace whitelist"));
+        if !allowed.is_empty() && pod_selector.iter().any(|(key, value)| allowed.get(key) != Some(value)) {
+            return Err(forbidden("pod node label selector labels conflict with its namespace whitelist"));
         }
         Ok(())
     }
@@ -63,8 +64,8 @@ fn applies(attributes: &Attributes<'_>) -> bool {
 }
 
 fn selector(pod: &Value) -> Labels {
-    let chosen = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
-    chosen.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
+    let pod_selector = pod["spec"]["nodeSelector"].as_object().into_iter().flatten();
+    pod_selector.map(|(key, value)| (key.clone(), value.as_str().unwrap_or_default().to_owned())).collect()
 }
 
 /// Parses `key=value,key=value`.
@@ -74,13 +75,13 @@ fn parse(text: &str) -> Result<Labels, String> {
         let parts: Vec<&str> = term.split('=').collect();
         let [key, value] = parts[..] else { return Err(format!("invalid selector: [{}]", parts.join(" "))) };
         let (key, value) = (key.trim(), value.trim());
-        let wrong = names::is_qualified_name(key);
-        if !wrong.is_empty() {
-            return Err(field::invalid(&Path::nil(), key, wrong.join("; ")).to_string());
+        let errors = names::is_qualified_name(key);
+        if !errors.is_empty() {
+            return Err(field::invalid(&Path::nil(), key, errors.join("; ")).to_string());
         }
-        let wrong = names::is_label_value(value);
-        if !wrong.is_empty() {
-            return Err(field::invalid(&Path::nil().key(key), value, wrong.join("; ")).to_string());
+        let errors = names::is_label_value(value);
+        if !errors.is_empty() {
+            return Err(field::invalid(&Path::nil().key(key), value, errors.join("; ")).to_string());
         }
         labels.insert(key.to_owned(), value.to_owned());
     }
@@ -95,7 +96,7 @@ impl Plugin for PodNodeSelector {
 
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let Some(configuration) = configuration else { return Ok(()) };
-        let selectors = configuration.get(CONFIGURATION).cloned().unwrap_or_default();
+        let selectors = configuration.get(CONFIG_KEY).cloned().unwrap_or_default();
         let selectors: Option<_> = serde_json::from_value(selectors).map_err(|error| error.to_string())?;
         self.cluster = selectors.unwrap_or_default();
         Ok(())
@@ -105,23 +106,23 @@ impl Plugin for PodNodeSelector {
         if !applies(attributes) {
             return Ok(());
         }
-        let wanted = self.wanted(attributes.namespace).await?;
-        self.check_allowed(attributes, &wanted)?;
-        let mut merged = wanted.clone();
+        let required = self.namespace_selector(attributes.namespace).await?;
+        self.check_allowed(attributes, &required)?;
+        let mut merged = required.clone();
         merged.extend(selector(attributes.object()));
         if let Some(pod) = attributes.object.as_deref_mut()
             && !merged.is_empty()
         {
             pod["spec"]["nodeSelector"] = json!(merged);
         }
-        self.check_allowed(attributes, &wanted)
+        self.check_allowed(attributes, &required)
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         if !applies(attributes) {
             return Ok(());
         }
-        self.check_allowed(attributes, &self.wanted(attributes.namespace).await?)
+        self.check_allowed(attributes, &self.namespace_selector(attributes.namespace).await?)
     }
 }
 
@@ -133,15 +134,15 @@ mod tests {
     use crate::admission::testing::{FakeStore, Write};
 
     /// A Pod's selector after admission, given the namespace's selector and the cluster configuration.
-    async fn admitted(own: Option<&str>, cluster: Value, chosen: Value) -> Result<Value, Status> {
+    async fn admit(annotation: Option<&str>, cluster: Value, pod_selector: Value) -> Result<Value, Status> {
         let mut namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "new"}});
-        if let Some(own) = own {
-            meta::set_annotation(&mut namespace, ANNOTATION, own);
+        if let Some(annotation) = annotation {
+            meta::set_annotation(&mut namespace, ANNOTATION, annotation);
         }
         let kind = Registry::builtin().by_resource("", "v1", "namespaces").unwrap();
-        let mut plugin = PodNodeSelector::new(Namespaces::new(FakeStore::unseen(vec![namespace]), kind));
-        plugin.configure(Some(json!({CONFIGURATION: cluster}))).unwrap();
-        let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeSelector": chosen}});
+        let mut plugin = PodNodeSelector::new(Namespaces::new(FakeStore::uncached(vec![namespace]), kind));
+        plugin.configure(Some(json!({CONFIG_KEY: cluster}))).unwrap();
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeSelector": pod_selector}});
         let mut created = Write::create("", "pods", pod).mutate(&plugin).await?;
         Ok(created["spec"]["nodeSelector"].take())
     }
@@ -150,8 +151,8 @@ mod tests {
     #[tokio::test]
     async fn pod_gets_the_namespace_node_selector() {
         let infra = "infra=false";
-        let default = json!({DEFAULT: infra});
-        for (own, cluster, chosen, merged) in [
+        let default = json!({DEFAULT_SELECTOR_KEY: infra});
+        for (annotation, cluster, pod_selector, merged) in [
             (None, json!({}), json!({}), json!({})),
             (None, default.clone(), json!({}), json!({"infra": "false"})),
             (Some(""), default.clone(), json!({}), json!({})),
@@ -164,14 +165,14 @@ mod tests {
                 json!({"env": "test", "infra": "false"}),
             ),
         ] {
-            assert_eq!(admitted(own, cluster, chosen).await.unwrap(), merged, "{own:?}");
+            assert_eq!(admit(annotation, cluster, pod_selector).await.unwrap(), merged, "{annotation:?}");
         }
-        for (own, cluster, chosen, reason) in [
+        for (annotation, cluster, pod_selector, reason) in [
             (Some(infra), json!({}), json!({"infra": "true"}), "conflicts with its namespace node label selector"),
             (None, default, json!({"infra": "true"}), "conflicts with its namespace node label selector"),
             (Some(infra), json!({"new": "env=test"}), json!({}), "labels conflict with its namespace whitelist"),
         ] {
-            let rejected = admitted(own, cluster, chosen).await.unwrap_err();
+            let rejected = admit(annotation, cluster, pod_selector).await.unwrap_err();
             assert_eq!(
                 (rejected.code, rejected.message),
                 (403, format!("pods \"p\" is forbidden: pod node label selector {reason}"))

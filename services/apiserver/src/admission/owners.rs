@@ -33,7 +33,7 @@ impl OwnerReferencesPermissionEnforcement {
     }
 
     /// The reason for the denial, if the caller is not authorized.
-    async fn rejection(&self, attributes: &Attributes<'_>, access: &auth::Attributes<'_>) -> Option<String> {
+    async fn denial_reason(&self, attributes: &Attributes<'_>, access: &auth::Attributes<'_>) -> Option<String> {
         let decision = self.authorizer.authorize(attributes.context, access).await;
         // Upstream prints the error after the reason, even if it is nil.
         let error = decision.error.as_deref().unwrap_or("<nil>");
@@ -52,8 +52,8 @@ impl OwnerReferencesPermissionEnforcement {
             ));
         };
         let namespace = if kind.namespaced { attributes.namespace } else { "" };
-        let access = finalizers(&kind.group, &kind.version, &kind.plural).named(namespace, owner.name);
-        match self.rejection(attributes, &access).await {
+        let access = finalizers_access(&kind.group, &kind.version, &kind.plural).named(namespace, owner.name);
+        match self.denial_reason(attributes, &access).await {
             Some(reason) => Err(format!(
                 "cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't set finalizers on: {reason}"
             )),
@@ -62,7 +62,7 @@ impl OwnerReferencesPermissionEnforcement {
     }
 }
 
-fn finalizers<'a>(group: &'a str, version: &'a str, resource: &'a str) -> auth::Attributes<'a> {
+fn finalizers_access<'a>(group: &'a str, version: &'a str, resource: &'a str) -> auth::Attributes<'a> {
     let access = auth::Attributes::resource("update", group, resource);
     auth::Attributes { version, subresource: "finalizers", ..access }
 }
@@ -72,7 +72,7 @@ fn owners(object: &Value) -> &[Value] {
 }
 
 /// The owners whose deletion the object newly blocks.
-fn blocked<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = OwnerReference<'a>> {
+fn newly_blocked_owners<'a>(new: &'a Value, old: &'a Value) -> impl Iterator<Item = OwnerReference<'a>> {
     let before: HashMap<&str, bool> =
         meta::owner_references(old).map(|owner| (owner.uid, owner.block_owner_deletion)).collect();
     meta::owner_references(new).filter(move |owner| owner.block_owner_deletion && before.get(owner.uid) != Some(&true))
@@ -86,9 +86,9 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let (new, old) = (attributes.object(), attributes.old.unwrap_or(&Value::Null));
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
         // A Pod status update cannot change its owners.
-        if !writes || attributes.is_sub("", "pods", "status") || owners(new) == owners(old) {
+        if !is_write || attributes.is_subresource("", "pods", "status") || owners(new) == owners(old) {
             return Ok(());
         }
         if attributes.operation == Operation::Update {
@@ -99,15 +99,15 @@ impl Plugin for OwnerReferencesPermissionEnforcement {
                 ..auth::Attributes::resource("delete", &kind.group, &kind.plural)
             };
             let access = access.named(attributes.namespace, attributes.name);
-            if let Some(reason) = self.rejection(attributes, &access).await {
+            if let Some(reason) = self.denial_reason(attributes, &access).await {
                 let reason = format!("cannot set an ownerRef on a resource you can't delete: {reason}");
                 return Err(attributes.forbidden(reason));
             }
         }
-        let blocked: Vec<OwnerReference<'_>> = blocked(new, old).collect();
+        let blocked: Vec<OwnerReference<'_>> = newly_blocked_owners(new, old).collect();
         // Most controllers that create owned objects have this permission for all owners.
-        let all = finalizers("*", "*", "*").named("", "*");
-        if blocked.is_empty() || self.rejection(attributes, &all).await.is_none() {
+        let any_owner = finalizers_access("*", "*", "*").named("", "*");
+        if blocked.is_empty() || self.denial_reason(attributes, &any_owner).await.is_none() {
             return Ok(());
         }
         for owner in &blocked {
@@ -139,7 +139,7 @@ mod tests {
             "roleRef": {"apiGroup": group, "kind": "Role", "name": "r"},
             "subjects": [subject],
         });
-        let authorizer = testing::authorizer(&FakeStore::seen(vec![role, binding]));
+        let authorizer = testing::authorizer(&FakeStore::cached(vec![role, binding]));
         OwnerReferencesPermissionEnforcement::new(authorizer, Arc::new(|| Arc::new(Registry::builtin().clone())))
     }
 
@@ -151,7 +151,7 @@ mod tests {
         json!({"apiVersion": "apps/v1", "kind": kind, "name": "o", "uid": "u", "blockOwnerDeletion": blocks})
     }
 
-    async fn decider(rules: Value, write: Write) -> Result<(), String> {
+    async fn validate(rules: Value, write: Write) -> Result<(), String> {
         let result = write.by(UserInfo::new("alice", &[])).validate(&plugin(&rules)).await;
         result.map_err(|status| status.message)
     }
@@ -161,32 +161,32 @@ mod tests {
         let change = |from: Value, to: Value| Write::update("", "pods", pod(from), pod(to));
         let first = || json!([owner("ReplicaSet", false)]);
         assert_eq!(
-            decider(json!([]), Write::create("", "pods", pod(first()))).await,
+            validate(json!([]), Write::create("", "pods", pod(first()))).await,
             Ok(()),
             "any user may set owners on create"
         );
-        assert_eq!(decider(json!([]), change(first(), first())).await, Ok(()));
-        let rejected = decider(json!([]), change(json!([]), first())).await.unwrap_err();
+        assert_eq!(validate(json!([]), change(first(), first())).await, Ok(()));
+        let rejected = validate(json!([]), change(json!([]), first())).await.unwrap_err();
         let reason = "pods \"p\" is forbidden: cannot set an ownerRef on a resource you can't delete: , <nil>";
         assert_eq!(rejected, reason);
         let deleter = json!([{"apiGroups": [""], "resources": ["pods"], "verbs": ["delete"]}]);
-        assert_eq!(decider(deleter, change(json!([]), first())).await, Ok(()));
+        assert_eq!(validate(deleter, change(json!([]), first())).await, Ok(()));
     }
 
     #[tokio::test]
     async fn block_owner_deletion_requires_finalizer_permission() {
         let create = |kind: &str| Write::create("", "pods", pod(json!([owner(kind, true)])));
-        let rejected = decider(json!([]), create("ReplicaSet")).await.unwrap_err();
+        let rejected = validate(json!([]), create("ReplicaSet")).await.unwrap_err();
         let reason = "pods \"p\" is forbidden: cannot set blockOwnerDeletion if an ownerReference refers to a resource you can't \
                    set finalizers on: , <nil>";
         assert_eq!(rejected, reason);
-        let rejected = decider(json!([]), create("Thing")).await.unwrap_err();
+        let rejected = validate(json!([]), create("Thing")).await.unwrap_err();
         assert!(rejected.ends_with("Kind Thing: no matches for kind \"Thing\" in version \"apps/v1\""), "{rejected}");
         let rule = json!([{"apiGroups": ["apps"], "resources": ["replicasets/finalizers"], "verbs": ["update"]}]);
-        assert_eq!(decider(rule, create("ReplicaSet")).await, Ok(()));
+        assert_eq!(validate(rule, create("ReplicaSet")).await, Ok(()));
         let deleter = json!([{"apiGroups": [""], "resources": ["pods"], "verbs": ["delete"]}]);
         let blocks = |blocks: bool| pod(json!([owner("ReplicaSet", blocks)]));
-        assert!(decider(deleter.clone(), Write::update("", "pods", blocks(false), blocks(true))).await.is_err());
-        assert_eq!(decider(deleter, Write::update("", "pods", blocks(true), blocks(false))).await, Ok(()));
+        assert!(validate(deleter.clone(), Write::update("", "pods", blocks(false), blocks(true))).await.is_err());
+        assert_eq!(validate(deleter, Write::update("", "pods", blocks(true), blocks(false))).await, Ok(()));
     }
 }

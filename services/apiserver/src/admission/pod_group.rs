@@ -45,11 +45,11 @@ mod tests {
 
     #[tokio::test]
     async fn adds_the_finalizer_once() {
-        let like = Registry::builtin().by_resource(GROUP, "v1", "priorityclasses").unwrap();
-        let kind = Arc::new(Kind { plural: "podgroups".into(), kind: "PodGroup".into(), ..Kind::clone(&like) });
+        let template = Registry::builtin().by_resource(GROUP, "v1", "priorityclasses").unwrap();
+        let kind = Arc::new(Kind { plural: "podgroups".into(), kind: "PodGroup".into(), ..Kind::clone(&template) });
         for finalizers in [json!([]), json!([FINALIZER])] {
             let group = json!({"metadata": {"name": "g", "finalizers": finalizers}});
-            let created = Write::of(kind.clone(), group).mutate(&PodGroupProtection).await.unwrap();
+            let created = Write::new(kind.clone(), group).mutate(&PodGroupProtection).await.unwrap();
             assert_eq!(created["metadata"]["finalizers"], json!([FINALIZER]));
         }
     }

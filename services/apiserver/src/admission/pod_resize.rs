@@ -30,7 +30,7 @@ impl PodResizeValidator {
 }
 
 /// The node of a Pod whose spec is being updated, or `None` if there is nothing to check against a node.
-pub(super) fn node_of_change(
+pub(super) fn node_of_updated_pod(
     attributes: &Attributes<'_>,
     objects: &dyn Objects,
     nodes: &Kind,
@@ -40,8 +40,8 @@ pub(super) fn node_of_change(
     if name.is_empty() || attributes.old.is_some_and(|old| meta::generation(old) == meta::generation(pod)) {
         return Ok(None);
     }
-    let missing = || attributes.forbidden(format!("node {} not found", quote(name)));
-    objects.reader().get(nodes, "", name).ok_or_else(missing).map(Some)
+    let not_found = || attributes.forbidden(format!("node {} not found", quote(name)));
+    objects.reader().get(nodes, "", name).ok_or_else(not_found).map(Some)
 }
 
 #[async_trait]
@@ -51,27 +51,29 @@ impl Plugin for PodResizeValidator {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if !attributes.is_sub("", "pods", "resize") || attributes.operation != Operation::Update {
+        if !attributes.is_subresource("", "pods", "resize") || attributes.operation != Operation::Update {
             return Ok(());
         }
-        let Some(node) = node_of_change(attributes, &*self.objects, &self.nodes)? else { return Ok(()) };
-        if let Some(system) = node.label(OS).filter(|system| *system != "linux") {
-            let (node, system) = (quote(&node.name), quote(system));
-            let reason = format!("pod resize is only supported on linux nodes, node {node} is {system}");
+        let Some(node) = node_of_updated_pod(attributes, &*self.objects, &self.nodes)? else { return Ok(()) };
+        if let Some(os) = node.label(OS).filter(|os| *os != "linux") {
+            let (node, os) = (quote(&node.name), quote(os));
+            let reason = format!("pod resize is only supported on linux nodes, node {node} is {os}");
             return Err(attributes.forbidden(reason).with_cause("UnsupportedPlatform", "", ""));
         }
-        let has = resources::read(&node.value()["status"]["allocatable"]);
-        let wants = resources::of_pod_with_overhead(&attributes.object()["spec"], "requests");
-        let too_much = |name: &str, amount: fn(&Quantity) -> i64| {
-            let (wanted, had) = (wants.get(name)?, has.get(name).cloned().unwrap_or_else(Quantity::zero));
-            (*wanted > had).then(|| format!("{name}, requested: {}, allocatable: {}", amount(wanted), amount(&had)))
+        let allocatable = resources::read(&node.value()["status"]["allocatable"]);
+        let requests = resources::of_pod_with_overhead(&attributes.object()["spec"], "requests");
+        let shortfall = |name: &str, amount: fn(&Quantity) -> i64| {
+            let (requested, available) =
+                (requests.get(name)?, allocatable.get(name).cloned().unwrap_or_else(Quantity::zero));
+            (*requested > available)
+                .then(|| format!("{name}, requested: {}, allocatable: {}", amount(requested), amount(&available)))
         };
-        let cpu = too_much("cpu", Quantity::milli_value);
-        let reason: Vec<String> = cpu.into_iter().chain(too_much("memory", Quantity::value)).collect();
-        if reason.is_empty() {
+        let cpu = shortfall("cpu", Quantity::milli_value);
+        let shortfalls: Vec<String> = cpu.into_iter().chain(shortfall("memory", Quantity::value)).collect();
+        if shortfalls.is_empty() {
             return Ok(());
         }
-        let reason = format!("node didn't have enough allocatable resources: {}", reason.join("; "));
+        let reason = format!("node didn't have enough allocatable resources: {}", shortfalls.join("; "));
         Err(attributes.forbidden(reason).with_cause("NodeCapacity", "", ""))
     }
 }
@@ -84,18 +86,18 @@ mod tests {
     use super::*;
     use crate::admission::testing::{FakeStore, Write};
 
-    async fn resize(system: &str, node: &str, cpu: &str, memory: &str) -> Result<(), Status> {
-        let metadata = json!({"name": "n", "labels": {OS: system}});
+    async fn resize(os: &str, node: &str, cpu: &str, memory: &str) -> Result<(), Status> {
+        let metadata = json!({"name": "n", "labels": {OS: os}});
         let status = json!({"allocatable": {"cpu": "2", "memory": "1Gi"}});
-        let known = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status});
+        let node_object = json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status});
         let nodes = Registry::builtin().by_resource("", "v1", "nodes").unwrap();
-        let plugin = PodResizeValidator::new(FakeStore::seen(vec![known]), nodes);
+        let plugin = PodResizeValidator::new(FakeStore::cached(vec![node_object]), nodes);
         let pod = |generation: i64, requests: Value| {
             let container = json!({"name": "c", "resources": {"requests": requests}});
             json!({"metadata": {"name": "p", "generation": generation}, "spec": {"nodeName": node, "containers": [container]}})
         };
         let (old, new) = (pod(1, json!({"cpu": "1"})), pod(2, json!({"cpu": cpu, "memory": memory})));
-        Write::update("", "pods", old, new).sub("resize").validate(&plugin).await
+        Write::update("", "pods", old, new).subresource("resize").validate(&plugin).await
     }
 
     #[tokio::test]

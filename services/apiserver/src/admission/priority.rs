@@ -39,14 +39,14 @@ impl Priority {
     /// The default class. If there are several, the one with the lowest value.
     fn default_class(&self) -> Option<Value> {
         let reader = self.objects.reader();
-        self.default.now(reader, [&self.classes], |_| {
+        self.default.get(reader, [&self.classes], |_| {
             let classes = reader.list(&self.classes, None);
             let defaults = classes.iter().map(|class| class.value()).filter(|class| class["globalDefault"] == true);
             defaults.min_by_key(|class| class["value"].as_i64().unwrap_or_default())
         })
     }
 
-    async fn create(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
+    async fn admit_create(&self, attributes: &mut Attributes<'_>) -> Result<(), Status> {
         let spec = &attributes.object()["spec"];
         let requested = text(spec, "priorityClassName").to_owned();
         let class =
@@ -54,19 +54,19 @@ impl Priority {
         let class = class.unwrap_or_default();
         let priority = class["value"].as_i64().unwrap_or(0);
         let policy = class["preemptionPolicy"].as_str().unwrap_or("PreemptLowerPriority").to_owned();
-        if let Some(activation) = spec["priority"].as_i64()
-            && activation != priority
+        if let Some(provided) = spec["priority"].as_i64()
+            && provided != priority
         {
             return Err(attributes.forbidden(format!(
-                "the integer value of priority ({activation}) must not be provided in pod spec; \
+                "the integer value of priority ({provided}) must not be provided in pod spec; \
                  priority admission controller computed {priority} from the given PriorityClass name"
             )));
         }
-        if let Some(activation) = spec["preemptionPolicy"].as_str()
-            && activation != policy
+        if let Some(provided) = spec["preemptionPolicy"].as_str()
+            && provided != policy
         {
             return Err(attributes.forbidden(format!(
-                "the string value of PreemptionPolicy ({activation}) must not be provided in pod spec; \
+                "the string value of PreemptionPolicy ({provided}) must not be provided in pod spec; \
                  priority admission controller computed {policy} from the given PriorityClass name"
             )));
         }
@@ -92,9 +92,9 @@ impl Plugin for Priority {
             return Ok(());
         }
         match attributes.operation {
-            Operation::Create => self.create(attributes).await,
+            Operation::Create => self.admit_create(attributes).await,
             Operation::Update => {
-                keep(attributes);
+                preserve_computed_fields(attributes);
                 Ok(())
             }
             Operation::Delete | Operation::Connect => Ok(()),
@@ -102,8 +102,8 @@ impl Plugin for Priority {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
-        if !writes
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
+        if !is_write
             || !attributes.is("scheduling.k8s.io", "priorityclasses")
             || attributes.object()["globalDefault"] != true
         {
@@ -120,7 +120,7 @@ impl Plugin for Priority {
 }
 
 /// Preserves the computed fields if an update omits them.
-fn keep(attributes: &mut Attributes<'_>) {
+fn preserve_computed_fields(attributes: &mut Attributes<'_>) {
     let Some(old) = attributes.old else { return };
     let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return };
     for field in ["priority", "preemptionPolicy"] {

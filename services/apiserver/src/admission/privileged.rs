@@ -10,7 +10,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation, Plugin};
-use crate::pod::{self, CONTAINERS, items};
+use crate::pod::{self, CONTAINER_FIELDS, items};
 
 /// Rejects privileged containers.
 pub(crate) struct NoPrivileged;
@@ -22,8 +22,8 @@ impl Plugin for NoPrivileged {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let whole = matches!(attributes.subresource, "" | "ephemeralcontainers");
-        if !whole || !matches!(attributes.operation, Operation::Create | Operation::Update) {
+        let is_pod_write = matches!(attributes.subresource, "" | "ephemeralcontainers");
+        if !is_pod_write || !matches!(attributes.operation, Operation::Create | Operation::Update) {
             return Ok(());
         }
         let kind = attributes.kind;
@@ -31,24 +31,24 @@ impl Plugin for NoPrivileged {
         else {
             return Ok(());
         };
-        let errors = privileged(object, pod_path);
+        let errors = privileged_errors(object, pod_path);
         if errors.is_empty() { Ok(()) } else { Err(Status::invalid(&kind.gvk(), meta::name(object), errors)) }
     }
 }
 
 /// Errors for the privileged containers of the Pod at this field path.
-fn privileged(object: &Value, pod_path: &[&'static str]) -> ErrorList {
+fn privileged_errors(object: &Value, pod_path: &[&'static str]) -> ErrorList {
     let (mut spec, mut path) = (object, None::<Path>);
     for step in pod_path.iter().chain(&["spec"]) {
         spec = &spec[*step];
         path = Some(path.map_or_else(|| Path::new(step), |path| path.child(step)));
     }
     let mut errors = ErrorList::new();
-    for (list, path) in CONTAINERS.iter().filter_map(|list| Some((*list, path.as_ref()?.child(list)))) {
+    for (list, path) in CONTAINER_FIELDS.iter().filter_map(|list| Some((*list, path.as_ref()?.child(list)))) {
         for (index, container) in items(&spec[list]).enumerate() {
             if container["securityContext"]["privileged"] == true {
-                let at = path.index(index).child("securityContext").child("privileged");
-                errors.push(field::forbidden(&at, "disallowed by cluster policy"));
+                let field_path = path.index(index).child("securityContext").child("privileged");
+                errors.push(field::forbidden(&field_path, "disallowed by cluster policy"));
             }
         }
     }
@@ -67,16 +67,20 @@ mod tests {
         let good = json!({"securityContext": {"privileged": false}});
         let spec = json!({"initContainers": [bad], "containers": [good, bad, {}]});
         let cron = json!({"spec": {"jobTemplate": {"spec": {"template": {"spec": spec}}}}});
-        let errors = privileged(&cron, pod::pod_path("batch", "cronjobs").unwrap());
-        let reported: Vec<String> = errors.iter().map(ToString::to_string).collect();
-        let at = "spec.jobTemplate.spec.template.spec";
+        let errors = privileged_errors(&cron, pod::pod_path("batch", "cronjobs").unwrap());
+        let messages: Vec<String> = errors.iter().map(ToString::to_string).collect();
+        let prefix = "spec.jobTemplate.spec.template.spec";
         assert_eq!(
-            reported,
+            messages,
             [
-                format!("{at}.initContainers[0].securityContext.privileged: Forbidden: disallowed by cluster policy"),
-                format!("{at}.containers[1].securityContext.privileged: Forbidden: disallowed by cluster policy"),
+                format!(
+                    "{prefix}.initContainers[0].securityContext.privileged: Forbidden: disallowed by cluster policy"
+                ),
+                format!("{prefix}.containers[1].securityContext.privileged: Forbidden: disallowed by cluster policy"),
             ]
         );
-        assert!(privileged(&json!({"spec": {"containers": [good]}}), pod::pod_path("", "pods").unwrap()).is_empty());
+        assert!(
+            privileged_errors(&json!({"spec": {"containers": [good]}}), pod::pod_path("", "pods").unwrap()).is_empty()
+        );
     }
 }

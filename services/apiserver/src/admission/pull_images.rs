@@ -10,7 +10,7 @@ use trireme_machinery::status::Status;
 
 use super::errors::unclassified;
 use super::{Attributes, Operation, Plugin};
-use crate::pod::{CONTAINERS, containers, items, text};
+use crate::pod::{CONTAINER_FIELDS, containers, items, text};
 
 const ALWAYS: &str = "Always";
 
@@ -45,7 +45,7 @@ impl Plugin for AlwaysPullImages {
             return Ok(());
         }
         let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec")) else { return Ok(()) };
-        for list in CONTAINERS {
+        for list in CONTAINER_FIELDS {
             for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
                 container["imagePullPolicy"] = json!(ALWAYS);
             }
@@ -64,19 +64,19 @@ impl Plugin for AlwaysPullImages {
         }
         let (spec, path) = (&attributes.object()["spec"], Path::new("spec"));
         let mut errors = Vec::new();
-        let mut validate = |found: &str, at: Path| {
+        let mut validate = |found: &str, field_path: Path| {
             if found != ALWAYS {
-                errors.push(attributes.forbidden(field::not_supported(&at, found, [ALWAYS])).message);
+                errors.push(attributes.forbidden(field::not_supported(&field_path, found, [ALWAYS])).message);
             }
         };
-        for list in CONTAINERS {
+        for list in CONTAINER_FIELDS {
             for (index, container) in items(&spec[list]).enumerate() {
                 validate(text(container, "imagePullPolicy"), path.child(list).index(index).child("imagePullPolicy"));
             }
         }
         for (index, volume) in items(&spec["volumes"]).enumerate().filter(|(_, volume)| volume["image"].is_object()) {
-            let at = path.child("volumes").index(index).child("image").child("pullPolicy");
-            validate(text(&volume["image"], "pullPolicy"), at);
+            let field_path = path.child("volumes").index(index).child("image").child("pullPolicy");
+            validate(text(&volume["image"], "pullPolicy"), field_path);
         }
         if errors.is_empty() { Ok(()) } else { Err(unclassified(field::aggregate(&errors))) }
     }
@@ -107,10 +107,10 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_a_reverted_pull_policy() {
-        let mut one = pod("i", ALWAYS);
-        Write::create("", "pods", one.clone()).validate(&AlwaysPullImages).await.unwrap();
-        one["spec"]["containers"][0]["imagePullPolicy"] = json!("IfNotPresent");
-        let rejected = Write::create("", "pods", one).validate(&AlwaysPullImages).await.unwrap_err();
+        let mut object = pod("i", ALWAYS);
+        Write::create("", "pods", object.clone()).validate(&AlwaysPullImages).await.unwrap();
+        object["spec"]["containers"][0]["imagePullPolicy"] = json!("IfNotPresent");
+        let rejected = Write::create("", "pods", object).validate(&AlwaysPullImages).await.unwrap_err();
         let reason = "pods \"p\" is forbidden: spec.containers[0].imagePullPolicy: Unsupported value: \"IfNotPresent\": \
                    supported values: \"Always\"";
         assert_eq!((rejected.code, rejected.message.as_str()), (500, reason));

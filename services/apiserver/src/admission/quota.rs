@@ -13,7 +13,7 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use serde_json::Value;
 use trireme_kinds::Kind;
-use trireme_kinds::quota::{self, Evaluator, Surroundings};
+use trireme_kinds::quota::{self, Evaluator, EvaluatorContext};
 use trireme_machinery::meta;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::resources::{self, Resources};
@@ -22,7 +22,7 @@ use trireme_machinery::status::Status;
 use super::limits::Limits;
 use super::{Attributes, Operation, Plugin};
 use crate::contract::Objects;
-use limited::Limited;
+use limited::LimitedResources;
 
 /// The `ResourceQuota` admission plugin.
 pub(crate) struct ResourceQuota {
@@ -31,7 +31,7 @@ pub(crate) struct ResourceQuota {
     pods: Arc<Kind>,
     device_classes: Arc<Kind>,
     limits: Limits,
-    limited: Limited,
+    limited: LimitedResources,
 }
 
 /// The usage that a write adds to a matching quota.
@@ -49,7 +49,7 @@ struct UsageContext<'a> {
     now: Timestamp,
 }
 
-impl Surroundings for UsageContext<'_> {
+impl EvaluatorContext for UsageContext<'_> {
     fn now(&self) -> Timestamp {
         self.now
     }
@@ -74,11 +74,11 @@ impl ResourceQuota {
         device_classes: Arc<Kind>,
     ) -> Self {
         let limits = Limits::new(objects.clone(), quotas.clone());
-        Self { limits, limited: Limited::default(), objects, quotas, pods, device_classes }
+        Self { limits, limited: LimitedResources::default(), objects, quotas, pods, device_classes }
     }
 
     /// Whether the write can increase the object's usage.
-    fn can_cost_more(attributes: &Attributes<'_>) -> bool {
+    fn can_increase_usage(attributes: &Attributes<'_>) -> bool {
         let is_update = match attributes.operation {
             Operation::Create => false,
             Operation::Update => true,
@@ -108,30 +108,31 @@ impl ResourceQuota {
     ) -> Result<Option<Charge<'a>>, Status> {
         let (object, usage) = (attributes.object(), UsageContext { plugin: self, now: attributes.context.now });
         let hard = resources::read(&quota["status"]["hard"]);
-        let watched: Vec<&str> = hard.keys().map(String::as_str).filter(|limit| evaluator.looks_at(limit)).collect();
-        if watched.is_empty() || !evaluator.is_in_scope(quota, object) {
+        let tracked: Vec<&str> =
+            hard.keys().map(String::as_str).filter(|limit| evaluator.matches_limit(limit)).collect();
+        if tracked.is_empty() || !evaluator.is_in_scope(quota, object) {
             return Ok(None);
         }
         let name = meta::name(quota);
-        if let Some(missing) = evaluator.missing(&watched, object) {
+        if let Some(missing) = evaluator.missing(&tracked, object) {
             return Err(attributes.forbidden(format!("failed quota: {name}: must specify {missing}")));
         }
-        let known = resources::read(&quota["status"]["used"]);
-        if watched.iter().any(|limit| !known.contains_key(*limit)) {
-            let names = watched.join(",");
+        let used = resources::read(&quota["status"]["used"]);
+        if tracked.iter().any(|limit| !used.contains_key(*limit)) {
+            let names = tracked.join(",");
             return Err(attributes.forbidden(format!("status unknown for quota: {name}, resources: {names}")));
         }
-        let mut cost = evaluator.cost(object, &usage);
+        let mut cost = evaluator.usage(object, &usage);
         cost.retain(|limit, _| hard.contains_key(limit));
         if let Some(old) = attributes.old.filter(|old| evaluator.is_in_scope(quota, old)) {
-            for (limit, before) in evaluator.cost(old, &usage) {
-                if let Some(now) = cost.get_mut(&limit) {
-                    *now = now.sub(&before);
+            for (limit, before) in evaluator.usage(old, &usage) {
+                if let Some(amount) = cost.get_mut(&limit) {
+                    *amount = amount.sub(&before);
                 }
             }
         }
         cost.retain(|_, amount| !amount.is_zero() && !amount.is_negative());
-        let limits = watched.into_iter().map(str::to_owned).collect();
+        let limits = tracked.into_iter().map(str::to_owned).collect();
         Ok(Some(Charge { quota, limits, cost }))
     }
 
@@ -147,11 +148,11 @@ impl ResourceQuota {
             return Ok(());
         }
         let usage = UsageContext { plugin: self, now: attributes.context.now };
-        let cost = evaluator.cost(attributes.object(), &usage);
-        let before = attributes.old.map(|old| evaluator.cost(old, &usage)).unwrap_or_default();
+        let cost = evaluator.usage(attributes.object(), &usage);
+        let before = attributes.old.map(|old| evaluator.usage(old, &usage)).unwrap_or_default();
         let has_grown = |(limit, amount): (&String, &Quantity)| {
-            let more = before.get(limit).map_or_else(|| amount.clone(), |before| amount.sub(before));
-            !more.is_zero() && !more.is_negative()
+            let delta = before.get(limit).map_or_else(|| amount.clone(), |before| amount.sub(before));
+            !delta.is_zero() && !delta.is_negative()
         };
         if charges.iter().all(|charge| charge.cost.is_empty()) && !cost.iter().any(has_grown) {
             return Ok(());
@@ -161,7 +162,7 @@ impl ResourceQuota {
     }
 
     /// The quota's usage plus the cost, or an error if that exceeds the quota.
-    fn with_cost(attributes: &Attributes<'_>, quota: &Value, cost: &Resources) -> Result<Resources, Status> {
+    fn usage_after(attributes: &Attributes<'_>, quota: &Value, cost: &Resources) -> Result<Resources, Status> {
         let (hard, mut used) = (resources::read(&quota["status"]["hard"]), resources::read(&quota["status"]["used"]));
         let before = used.clone();
         resources::add(&mut used, cost);
@@ -171,15 +172,15 @@ impl ResourceQuota {
         if exceeded.is_empty() || attributes.subresource == "status" {
             return Ok(used);
         }
-        let show = |amounts: &Resources| {
+        let format_amounts = |amounts: &Resources| {
             let rendered =
                 exceeded.iter().map(|name| format!("{name}={}", amounts.get(*name).unwrap_or(&Quantity::zero())));
             rendered.collect::<Vec<_>>().join(",")
         };
-        let (requested, had, limited) = (show(cost), show(&before), show(&hard));
+        let (requested, previous, limited) = (format_amounts(cost), format_amounts(&before), format_amounts(&hard));
         let name = meta::name(quota);
         Err(attributes
-            .forbidden(format!("exceeded quota: {name}, requested: {requested}, used: {had}, limited: {limited}")))
+            .forbidden(format!("exceeded quota: {name}, requested: {requested}, used: {previous}, limited: {limited}")))
     }
 }
 
@@ -190,23 +191,23 @@ impl Plugin for ResourceQuota {
     }
 
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
-        self.limited = configuration.map(Limited::read).transpose()?.unwrap_or_default();
+        self.limited = configuration.map(LimitedResources::read).transpose()?.unwrap_or_default();
         Ok(())
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        if attributes.namespace.is_empty() || attributes.object().is_null() || !Self::can_cost_more(attributes) {
+        if attributes.namespace.is_empty() || attributes.object().is_null() || !Self::can_increase_usage(attributes) {
             return Ok(());
         }
         let Some(evaluator) = Evaluator::of(&attributes.kind.group_resource()) else { return Ok(()) };
-        let quotas = self.limits.of(attributes.namespace).await?;
+        let quotas = self.limits.list(attributes.namespace).await?;
         let quotas: Vec<Value> = quotas.iter().map(|quota| quota.value()).collect();
         let charges = quotas.iter().filter_map(|quota| self.charge(attributes, &evaluator, quota).transpose());
         let mut charges = charges.collect::<Result<Vec<Charge<'_>>, Status>>()?;
         self.check_limited(attributes, &evaluator, &quotas, &charges)?;
         charges.retain(|charge| !charge.cost.is_empty());
         for Charge { quota, cost, .. } in &charges {
-            Self::with_cost(attributes, quota, cost)?;
+            Self::usage_after(attributes, quota, cost)?;
         }
         if attributes.dry_run {
             return Ok(());
@@ -214,7 +215,7 @@ impl Plugin for ResourceQuota {
         for Charge { quota, cost, .. } in charges {
             let name = meta::name(quota);
             let mut change = |quota: &mut Value| {
-                let used = Self::with_cost(attributes, quota, &cost)?;
+                let used = Self::usage_after(attributes, quota, &cost)?;
                 quota["status"]["used"] = resources::write(&used);
                 Ok(())
             };
@@ -253,7 +254,7 @@ mod tests {
                 "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "new"}, "spec": spec,
                 "status": {"hard": {"memory": "10Gi"}, "used": {"memory": "10Gi"}},
             });
-            let mut plugin = plugin(FakeStore::seen(vec![quota]));
+            let mut plugin = plugin(FakeStore::cached(vec![quota]));
             let (version, kind) = ("apiserver.config.k8s.io/v1", "ResourceQuotaConfiguration");
             let limited = json!({"apiVersion": version, "kind": kind, "limitedResources": limited});
             plugin.configure(Some(limited)).unwrap();
@@ -269,7 +270,7 @@ mod tests {
         assert_eq!(
             validate(cpu, json!({}), "").await,
             forbidden("insufficient quota to consume: cpu,requests.cpu"),
-            "it covers memory alone"
+            "the quota covers only memory"
         );
         let other = json!([{"resource": "services", "matchContains": ["services"]}]);
         assert_eq!(validate(other, json!({}), "").await, exceeded());
@@ -280,18 +281,18 @@ mod tests {
         assert_eq!(validate(scoped(), json!({}), "").await, exceeded());
         let covering = json!({"scopeSelector": {"matchExpressions": [exists("PriorityClass")]}});
         assert_eq!(validate(scoped(), covering, "high").await, exceeded());
-        let nameless = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "ResourceQuotaConfiguration", "limitedResources": [{}]});
-        let rejected = plugin(FakeStore::seen(vec![])).configure(Some(nameless)).unwrap_err();
+        let missing_resource = json!({"apiVersion": "apiserver.config.k8s.io/v1", "kind": "ResourceQuotaConfiguration", "limitedResources": [{}]});
+        let rejected = plugin(FakeStore::cached(vec![])).configure(Some(missing_resource)).unwrap_err();
         assert_eq!(rejected, "limitedResources[0].resource: Required value");
     }
 
     #[tokio::test]
-    async fn a_quota_that_the_cache_lacks_is_read_from_the_store() {
+    async fn uncached_quota_is_read_from_the_store() {
         let quota = json!({
             "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q", "namespace": "new"},
             "spec": {"hard": {"pods": "1"}}, "status": {"hard": {"pods": "1"}, "used": {"pods": "1"}},
         });
-        let plugin = plugin(FakeStore::unseen(vec![quota]));
+        let plugin = plugin(FakeStore::uncached(vec![quota]));
         let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}});
         let rejected = validate_pod(&plugin, pod).await.unwrap_err();
         assert!(

@@ -1,7 +1,7 @@
 //! The second round of the mutating plugins.
 //!
-//! A change by a webhook or a policy may affect plugins that ran before it, so the built-in ones all run again. A webhook
-//! or policy runs again only if it has `reinvocationPolicy: IfNeeded` and the object changed after it ran.
+//! A change by a webhook or a policy may affect plugins that ran before it, so the built-in ones all run again. A
+//! webhook or policy runs again only if it has `reinvocationPolicy: IfNeeded` and the object changed after it ran.
 
 use std::collections::BTreeSet;
 
@@ -11,55 +11,55 @@ use serde_json::Value;
 #[derive(Debug, Default)]
 pub(crate) struct Reinvocation {
     /// Whether this is the second round.
-    pub(crate) is_second: bool,
+    pub(crate) is_reinvoke: bool,
     /// Whether a second round is needed.
-    pub(crate) wanted: bool,
+    pub(crate) should_reinvoke: bool,
     /// Which webhooks were called.
-    pub(crate) webhooks: Called,
+    pub(crate) webhooks: ReinvokeState,
     /// Which policies were evaluated.
-    pub(crate) policies: Called,
+    pub(crate) policies: ReinvokeState,
 }
 
 /// Tracks which webhooks, or which policies, were called.
 #[derive(Debug, Default)]
-pub(crate) struct Called {
+pub(crate) struct ReinvokeState {
     /// The object after their first round.
-    left: Option<Value>,
+    last_output: Option<Value>,
     /// Those to reinvoke if the object changes from now on.
-    waiting: BTreeSet<String>,
+    reinvocable: BTreeSet<String>,
     /// Those to call in the second round.
-    due: BTreeSet<String>,
+    to_reinvoke: BTreeSet<String>,
 }
 
-// === impl Called ===
+// === impl ReinvokeState ===
 
-impl Called {
+impl ReinvokeState {
     /// Begins the second round. Other plugins may have changed the object in between.
-    pub(crate) fn resume(&mut self, object: &Value) {
-        if self.left.take().is_none_or(|left| left != *object) {
-            self.changed();
+    pub(crate) fn start_second_round(&mut self, object: &Value) {
+        if self.last_output.take().is_none_or(|last_output| last_output != *object) {
+            self.mark_changed();
         }
     }
 
     /// Ends the first round. The object is saved for comparison only if something wants reinvocation.
-    pub(crate) fn pause(&mut self, object: &Value) {
-        self.left = (!self.waiting.is_empty()).then(|| object.clone());
+    pub(crate) fn end_first_round(&mut self, object: &Value) {
+        self.last_output = (!self.reinvocable.is_empty()).then(|| object.clone());
     }
 
     /// Marks those called so far for reinvocation, because the object changed.
-    pub(crate) fn changed(&mut self) {
-        self.due.append(&mut self.waiting);
+    pub(crate) fn mark_changed(&mut self) {
+        self.to_reinvoke.append(&mut self.reinvocable);
     }
 
     /// Records a webhook or policy that was called and wants reinvocation after later changes.
-    pub(crate) fn await_changes(&mut self, id: &str) {
-        self.waiting.insert(id.to_owned());
+    pub(crate) fn add_reinvocable(&mut self, id: &str) {
+        self.reinvocable.insert(id.to_owned());
     }
 
     /// Whether `id` is called in the second round.
     #[must_use]
-    pub(crate) fn is_due(&self, id: &str) -> bool {
-        self.due.contains(id)
+    pub(crate) fn should_reinvoke(&self, id: &str) -> bool {
+        self.to_reinvoke.contains(id)
     }
 }
 
@@ -71,16 +71,16 @@ mod tests {
 
     #[test]
     fn reinvokes_only_those_called_before_a_change() {
-        let mut called = Called::default();
-        called.await_changes("first");
-        called.changed();
-        called.await_changes("second");
-        called.pause(&json!({"a": 1}));
-        called.resume(&json!({"a": 1}));
-        assert!(called.is_due("first") && !called.is_due("second") && !called.is_due("third"));
-        called.pause(&json!({"a": 1}));
+        let mut state = ReinvokeState::default();
+        state.add_reinvocable("first");
+        state.mark_changed();
+        state.add_reinvocable("second");
+        state.end_first_round(&json!({"a": 1}));
+        state.start_second_round(&json!({"a": 1}));
+        assert!(state.should_reinvoke("first") && !state.should_reinvoke("second") && !state.should_reinvoke("third"));
+        state.end_first_round(&json!({"a": 1}));
         // A built-in plugin changed the object in between.
-        called.resume(&json!({"a": 2}));
-        assert!(called.is_due("second"));
+        state.start_second_round(&json!({"a": 2}));
+        assert!(state.should_reinvoke("second"));
     }
 }

@@ -14,12 +14,12 @@ use crate::contract::UserInfo;
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(super) struct Request<'a> {
-    kind: Named<'a>,
-    resource: Named<'a>,
+    kind: KindOrResource<'a>,
+    resource: KindOrResource<'a>,
     #[serde(skip_serializing_if = "str::is_empty")]
     sub_resource: &'a str,
-    request_kind: Named<'a>,
-    request_resource: Named<'a>,
+    request_kind: KindOrResource<'a>,
+    request_resource: KindOrResource<'a>,
     #[serde(skip_serializing_if = "str::is_empty")]
     request_sub_resource: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -34,7 +34,7 @@ pub(super) struct Request<'a> {
 
 /// A kind or a resource.
 #[derive(Serialize)]
-struct Named<'a> {
+struct KindOrResource<'a> {
     group: Cow<'a, str>,
     version: Cow<'a, str>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,11 +49,11 @@ impl<'a> Request<'a> {
     /// Describes a write as one of `kind` through `resource`, which are the requested ones or equivalents.
     pub(super) fn new(attributes: &'a Attributes<'_>, resource: &'a Kind, kind: &'a GroupVersionKind) -> Self {
         Self {
-            kind: Named::kind(kind),
-            resource: Named::resource(resource),
+            kind: KindOrResource::kind(kind),
+            resource: KindOrResource::resource(resource),
             sub_resource: attributes.subresource,
-            request_kind: Named::own(attributes.gvk()),
-            request_resource: Named::resource(attributes.kind),
+            request_kind: KindOrResource::owned_kind(attributes.gvk()),
+            request_resource: KindOrResource::resource(attributes.kind),
             request_sub_resource: attributes.subresource,
             name: attributes.object_name(),
             namespace: attributes.object_namespace(),
@@ -65,15 +65,15 @@ impl<'a> Request<'a> {
     }
 }
 
-// === impl Named ===
+// === impl KindOrResource ===
 
-impl<'a> Named<'a> {
+impl<'a> KindOrResource<'a> {
     fn kind(kind: &'a GroupVersionKind) -> Self {
         let GroupVersionKind { group, version, kind } = kind;
         Self { group: group.into(), version: version.into(), kind: Some(kind.into()), resource: None }
     }
 
-    fn own(kind: GroupVersionKind) -> Self {
+    fn owned_kind(kind: GroupVersionKind) -> Self {
         let GroupVersionKind { group, version, kind } = kind;
         Self { group: group.into(), version: version.into(), kind: Some(kind.into()), resource: None }
     }

@@ -74,23 +74,23 @@ impl Plugin for RuntimeClass {
             Value::Null if !overhead.is_null() => Err(attributes
                 .forbidden("pod rejected: Pod Overhead set without corresponding RuntimeClass defined Overhead")),
             fixed if resources::read(fixed) != resources::read(overhead) => {
-                Err(attributes.forbidden(DIFFERENT_OVERHEAD))
+                Err(attributes.forbidden(OVERHEAD_MISMATCH))
             }
             _ => Ok(()),
         }
     }
 }
 
-const DIFFERENT_OVERHEAD: &str = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
+const OVERHEAD_MISMATCH: &str = "pod rejected: Pod's Overhead doesn't match RuntimeClass's defined Overhead";
 
 fn set_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
     let fixed = &class["overhead"]["podFixed"];
     if fixed.is_null() {
         return Ok(());
     }
-    let activation = spec["overhead"].as_object().is_some_and(|overhead| !overhead.is_empty());
-    if activation && resources::read(&spec["overhead"]) != resources::read(fixed) {
-        return Err(DIFFERENT_OVERHEAD.to_owned());
+    let has_overhead = spec["overhead"].as_object().is_some_and(|overhead| !overhead.is_empty());
+    if has_overhead && resources::read(&spec["overhead"]) != resources::read(fixed) {
+        return Err(OVERHEAD_MISMATCH.to_owned());
     }
     spec["overhead"] = fixed.clone();
     Ok(())
@@ -99,10 +99,10 @@ fn set_overhead(spec: &mut Value, class: &Value) -> Result<(), String> {
 fn set_scheduling(spec: &mut Value, class: &Value) -> Result<(), String> {
     let Some(scheduling) = class.get("scheduling") else { return Ok(()) };
     for (key, value) in scheduling["nodeSelector"].as_object().into_iter().flatten() {
-        if let Some(own) = spec["nodeSelector"].get(key)
-            && own != value
+        if let Some(existing) = spec["nodeSelector"].get(key)
+            && existing != value
         {
-            let (class, pod) = (value.as_str().unwrap_or_default(), own.as_str().unwrap_or_default());
+            let (class, pod) = (value.as_str().unwrap_or_default(), existing.as_str().unwrap_or_default());
             return Err(format!(
                 "conflict: runtimeClass.scheduling.nodeSelector[{key}] = {class}; pod.spec.nodeSelector[{key}] = {pod}"
             ));
@@ -124,11 +124,11 @@ mod tests {
 
     #[test]
     fn quantities_and_tolerations_compare_semantically() {
-        let (any, fixed) = (json!([{"key": "k", "operator": "Exists"}]), json!({"memory": "1Ki"}));
-        let class = json!({"overhead": {"podFixed": fixed}, "scheduling": {"tolerations": any}});
+        let (tolerations, fixed) = (json!([{"key": "k", "operator": "Exists"}]), json!({"memory": "1Ki"}));
+        let class = json!({"overhead": {"podFixed": fixed}, "scheduling": {"tolerations": tolerations}});
         let mut spec = json!({"overhead": {"memory": "1024"}, "tolerations": [{"key": "k", "value": "v"}]});
         set_overhead(&mut spec, &class).unwrap();
         set_scheduling(&mut spec, &class).unwrap();
-        assert_eq!(spec, json!({"overhead": fixed, "tolerations": any}));
+        assert_eq!(spec, json!({"overhead": fixed, "tolerations": tolerations}));
     }
 }

@@ -13,13 +13,13 @@ use super::{Attributes, Operation, Plugin};
 use crate::contract::{Objects, Stored};
 use crate::pod::{self, items, text};
 
-const DEFAULT: &str = "default";
-const VOLUME: &str = "kube-api-access-";
+const DEFAULT_ACCOUNT: &str = "default";
+const VOLUME_PREFIX: &str = "kube-api-access-";
 const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 const ENFORCE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 /// How many times to look for a new namespace's default service account, which a controller creates.
 const DEFAULT_ATTEMPTS: u32 = 10;
-const RETRY: Duration = Duration::from_millis(100);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The `ServiceAccount` admission plugin.
 pub(crate) struct ServiceAccount {
@@ -39,10 +39,10 @@ impl ServiceAccount {
         if let Some(account) = self.objects.reader().get(&self.accounts, namespace, name) {
             return Ok(account);
         }
-        let attempts = if name == DEFAULT { DEFAULT_ATTEMPTS } else { 1 };
+        let attempts = if name == DEFAULT_ACCOUNT { DEFAULT_ATTEMPTS } else { 1 };
         for attempt in 0..attempts {
             if attempt > 0 {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_INTERVAL).await;
             }
             match self.objects.get(&self.accounts, namespace, name).await {
                 Ok(account) => return Ok(account),
@@ -50,8 +50,8 @@ impl ServiceAccount {
                 Err(status) => return Err(attributes.forbidden(lookup_failed(namespace, name, &status.message))),
             }
         }
-        let absent = format!("serviceaccount \"{name}\" not found");
-        Err(attributes.forbidden(lookup_failed(namespace, name, &absent)))
+        let not_found = format!("serviceaccount \"{name}\" not found");
+        Err(attributes.forbidden(lookup_failed(namespace, name, &not_found)))
     }
 
     async fn check_secrets(
@@ -89,7 +89,7 @@ impl Plugin for ServiceAccount {
             return self.validate(attributes).await;
         }
         let name = match text(&attributes.object()["spec"], "serviceAccountName") {
-            "" => DEFAULT.to_owned(),
+            "" => DEFAULT_ACCOUNT.to_owned(),
             name => name.to_owned(),
         };
         let account = self.account(attributes, &name).await?.value();
@@ -108,7 +108,7 @@ impl Plugin for ServiceAccount {
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let spec = &attributes.object()["spec"];
-        if attributes.is_sub("", "pods", "ephemeralcontainers") && attributes.operation == Operation::Update {
+        if attributes.is_subresource("", "pods", "ephemeralcontainers") && attributes.operation == Operation::Update {
             return self.check_secrets(attributes, spec, &["ephemeralContainers"]).await;
         }
         if !attributes.is("", "pods") || attributes.operation != Operation::Create {
@@ -141,10 +141,11 @@ fn check_mirror(spec: &Value) -> Result<(), &'static str> {
 
 /// Mounts a projected volume with the token, CA and namespace into every container that has no mount at that path.
 fn mount_token(spec: &mut Value) {
-    let existing = items(&spec["volumes"]).map(|volume| text(volume, "name")).find(|name| name.starts_with(VOLUME));
+    let existing =
+        items(&spec["volumes"]).map(|volume| text(volume, "name")).find(|name| name.starts_with(VOLUME_PREFIX));
     let (volume, is_new) = match existing {
         Some(name) => (name.to_owned(), false),
-        None => (names::generate(VOLUME), true),
+        None => (names::generate(VOLUME_PREFIX), true),
     };
     let mut used = false;
     for list in ["initContainers", "containers"] {
@@ -184,21 +185,21 @@ fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Resul
     if !matches!(meta::annotation(account, ENFORCE_SECRETS), Some("true" | "True" | "TRUE" | "1" | "t" | "T")) {
         return Ok(());
     }
-    let owner = meta::name(account);
+    let account_name = meta::name(account);
     let listed = |list: &str, name: &str| items(&account[list]).any(|secret| secret["name"] == name);
-    let full = lists.contains(&"containers");
-    if full {
+    let is_whole_pod = lists.contains(&"containers");
+    if is_whole_pod {
         for volume in items(&spec["volumes"]).filter(|volume| volume["secret"].is_object()) {
             let secret = text(&volume["secret"], "secretName");
             if !listed("secrets", secret) {
                 return Err(format!(
-                    "volume with secret.secretName=\"{secret}\" is not allowed because service account {owner} does not reference that secret"
+                    "volume with secret.secretName=\"{secret}\" is not allowed because service account {account_name} does not reference that secret"
                 ));
             }
         }
     }
     for (list, container) in pod::containers(spec).filter(|(list, _)| lists.contains(list)) {
-        let what = match list {
+        let container_type = match list {
             "initContainers" => "init container",
             "ephemeralContainers" => "ephemeral container",
             _ => "container",
@@ -206,8 +207,8 @@ fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Resul
         let name = text(container, "name");
         let reject = |location: String, secret: &str| {
             format!(
-                "{what} {name} with {location} referencing secret.secretName=\"{secret}\" is not allowed \
-                 because service account {owner} does not reference that secret"
+                "{container_type} {name} with {location} referencing secret.secretName=\"{secret}\" is not allowed \
+                 because service account {account_name} does not reference that secret"
             )
         };
         for variable in items(&container["env"]) {
@@ -223,12 +224,12 @@ fn limit_secrets(account: &Value, spec: &Value, lists: &[&'static str]) -> Resul
             }
         }
     }
-    if full {
+    if is_whole_pod {
         for (index, secret) in items(&spec["imagePullSecrets"]).enumerate() {
             let name = text(secret, "name");
             if !listed("imagePullSecrets", name) {
                 return Err(format!(
-                    "imagePullSecrets[{index}].name=\"{name}\" is not allowed because service account {owner} does not reference that imagePullSecret"
+                    "imagePullSecrets[{index}].name=\"{name}\" is not allowed because service account {account_name} does not reference that imagePullSecret"
                 ));
             }
         }
@@ -248,7 +249,7 @@ mod tests {
         let mut spec = json!({"containers": [{"name": "a"}, {"name": "b", "volumeMounts": [{"name": "x", "mountPath": MOUNT_PATH}]}]});
         mount_token(&mut spec);
         let volume = spec["volumes"][0]["name"].as_str().unwrap().to_owned();
-        assert!(volume.starts_with(VOLUME) && volume.len() == VOLUME.len() + 5, "{volume}");
+        assert!(volume.starts_with(VOLUME_PREFIX) && volume.len() == VOLUME_PREFIX.len() + 5, "{volume}");
         assert_eq!(spec["containers"][0]["volumeMounts"][0]["name"], volume.as_str());
         assert_eq!(spec["containers"][1]["volumeMounts"].as_array().unwrap().len(), 1);
         mount_token(&mut spec);
@@ -266,9 +267,9 @@ mod tests {
     /// Upstream's `Admit` ends by calling `Validate`, so no webhook is called for such a Pod.
     #[tokio::test]
     async fn forbidden_secrets_are_rejected_while_mutating() {
-        let metadata = json!({"name": DEFAULT, "namespace": "new", "annotations": {ENFORCE_SECRETS: "true"}});
+        let metadata = json!({"name": DEFAULT_ACCOUNT, "namespace": "new", "annotations": {ENFORCE_SECRETS: "true"}});
         let objects =
-            FakeStore::seen(vec![json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})]);
+            FakeStore::cached(vec![json!({"apiVersion": "v1", "kind": "ServiceAccount", "metadata": metadata})]);
         let plugin =
             ServiceAccount::new(objects, Registry::builtin().by_resource("", "v1", "serviceaccounts").unwrap());
         let spec = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "secret": {"secretName": "s"}}]});

@@ -13,9 +13,9 @@ use super::{Attributes, Operation, Plugin, default_class};
 use crate::contract::Objects;
 use crate::pod::text;
 
-const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
-const BETA_DEFAULT_CLASS: &str = "storageclass.beta.kubernetes.io/is-default-class";
-const BETA_CLASS: &str = "volume.beta.kubernetes.io/storage-class";
+const DEFAULT_CLASS_ANNOTATION: &str = "storageclass.kubernetes.io/is-default-class";
+const BETA_DEFAULT_CLASS_ANNOTATION: &str = "storageclass.beta.kubernetes.io/is-default-class";
+const BETA_CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 
 /// Sets the default class on a claim that has none.
 pub(crate) struct DefaultStorageClass {
@@ -42,11 +42,11 @@ impl Plugin for DefaultStorageClass {
             return Ok(());
         }
         let claim = attributes.object();
-        if meta::annotation(claim, BETA_CLASS).is_some() || !claim["spec"]["storageClassName"].is_null() {
+        if meta::annotation(claim, BETA_CLASS_ANNOTATION).is_some() || !claim["spec"]["storageClassName"].is_null() {
             return Ok(());
         }
         let classes = self.objects.reader().list(&self.classes, None);
-        let class = default_class::of(&classes, &[DEFAULT_CLASS, BETA_DEFAULT_CLASS]);
+        let class = default_class::select(&classes, &[DEFAULT_CLASS_ANNOTATION, BETA_DEFAULT_CLASS_ANNOTATION]);
         if let (Some(class), Some(claim)) = (class, attributes.object.as_deref_mut()) {
             claim["spec"]["storageClassName"] = json!(class);
         }
@@ -93,14 +93,14 @@ impl PersistentVolumeClaimResize {
         Self { objects, classes }
     }
 
-    fn can_grow(&self, class: &str) -> bool {
+    fn allows_expansion(&self, class: &str) -> bool {
         let class = self.objects.reader().get(&self.classes, "", class);
         class.is_some_and(|class| class.value()["allowVolumeExpansion"] == true)
     }
 }
 
 fn class(claim: &Value) -> &str {
-    meta::annotation(claim, BETA_CLASS).unwrap_or_else(|| text(&claim["spec"], "storageClassName"))
+    meta::annotation(claim, BETA_CLASS_ANNOTATION).unwrap_or_else(|| text(&claim["spec"], "storageClassName"))
 }
 
 fn size(claim: &Value) -> Quantity {
@@ -124,7 +124,7 @@ impl Plugin for PersistentVolumeClaimResize {
         if old["status"]["phase"] != "Bound" {
             return Err(attributes.forbidden("Only bound persistent volume claims can be expanded"));
         }
-        if class(new).is_empty() || class(new) != class(old) || !self.can_grow(class(new)) {
+        if class(new).is_empty() || class(new) != class(old) || !self.allows_expansion(class(new)) {
             return Err(attributes.forbidden(
                 "only dynamically provisioned pvc can be resized and the storageclass that provisions the pvc must support resize",
             ));
@@ -142,10 +142,10 @@ mod tests {
 
     #[tokio::test]
     async fn pvc_expands_only_if_its_class_allows() {
-        let class = |name: &str, grows: bool| json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name}, "allowVolumeExpansion": grows});
+        let class = |name: &str, expandable: bool| json!({"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": name}, "allowVolumeExpansion": expandable});
         let classes = Registry::builtin().by_resource("storage.k8s.io", "v1", "storageclasses").unwrap();
         let plugin = PersistentVolumeClaimResize::new(
-            FakeStore::seen(vec![class("grows", true), class("stays", false)]),
+            FakeStore::cached(vec![class("grows", true), class("stays", false)]),
             classes,
         );
         let claim = |class: &str, size: &str, phase: &str| {

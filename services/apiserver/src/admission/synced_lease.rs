@@ -1,7 +1,7 @@
 //! SyncedLease: proxies and DNS servers may write only the Leases that report their progress.
 //!
-//! The shard leases are in the same namespace, and every node holds the proxies' credentials. RBAC cannot separate the two
-//! groups, because the Leases' names include node names.
+//! The shard leases are in the same namespace, and every node holds the proxies' credentials. RBAC cannot separate the
+//! two groups, because the Leases' names include node names.
 
 use async_trait::async_trait;
 use trireme_machinery::status::Status;
@@ -9,7 +9,8 @@ use trireme_machinery::status::Status;
 use super::{Attributes, Plugin};
 
 /// Users and the name prefixes of their Leases.
-const OWN: [(&str, &str); 2] = [("system:kube-proxy", "trireme-proxy-"), ("system:kube-dns", "trireme-dns-")];
+const LEASE_PREFIXES: [(&str, &str); 2] =
+    [("system:kube-proxy", "trireme-proxy-"), ("system:kube-dns", "trireme-dns-")];
 
 /// The `SyncedLease` admission plugin.
 pub(crate) struct SyncedLease;
@@ -22,11 +23,11 @@ impl Plugin for SyncedLease {
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
         let user = &attributes.context.user.name;
-        let Some((_, own)) = OWN.iter().find(|(name, _)| user == name) else { return Ok(()) };
-        if !attributes.is("coordination.k8s.io", "leases") || attributes.display_name().starts_with(own) {
+        let Some((_, prefix)) = LEASE_PREFIXES.iter().find(|(name, _)| user == name) else { return Ok(()) };
+        if !attributes.is("coordination.k8s.io", "leases") || attributes.display_name().starts_with(prefix) {
             return Ok(());
         }
-        Err(attributes.forbidden(format!("{user} writes only Leases whose names begin with {own}")))
+        Err(attributes.forbidden(format!("{user} may only write Leases whose names begin with {prefix}")))
     }
 }
 

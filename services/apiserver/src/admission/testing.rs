@@ -11,7 +11,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::{Attributes, Operation, Plugin, Reinvocation, Versions};
-use crate::auth::authorizer::{Link, Member};
+use crate::auth::authorizer::{Mode, NamedAuthorizer};
 use crate::auth::node::NodeAuthorizer;
 use crate::auth::rbac::Rbac;
 use crate::auth::{Authorizer, policy, testing};
@@ -24,21 +24,31 @@ pub(crate) struct FakeStore {
     store: Arc<testing::Objects>,
     cache: Arc<testing::Objects>,
     /// How many times `catch_up` was called.
-    pub(crate) waits: AtomicUsize,
+    pub(crate) catch_up_calls: AtomicUsize,
     created: Mutex<Vec<Value>>,
 }
 
 impl FakeStore {
     /// A cache that has seen everything.
-    pub(crate) fn seen(objects: Vec<Value>) -> Arc<Self> {
-        let store = testing::Objects::of(objects);
-        Arc::new(Self { cache: store.clone(), store, waits: AtomicUsize::default(), created: Mutex::default() })
+    pub(crate) fn cached(objects: Vec<Value>) -> Arc<Self> {
+        let store = testing::Objects::new(objects);
+        Arc::new(Self {
+            cache: store.clone(),
+            store,
+            catch_up_calls: AtomicUsize::default(),
+            created: Mutex::default(),
+        })
     }
 
     /// A cache that has not seen these objects yet.
-    pub(crate) fn unseen(objects: Vec<Value>) -> Arc<Self> {
-        let store = testing::Objects::of(objects);
-        Arc::new(Self { store, cache: Arc::default(), waits: AtomicUsize::default(), created: Mutex::default() })
+    pub(crate) fn uncached(objects: Vec<Value>) -> Arc<Self> {
+        let store = testing::Objects::new(objects);
+        Arc::new(Self {
+            store,
+            cache: Arc::default(),
+            catch_up_calls: AtomicUsize::default(),
+            created: Mutex::default(),
+        })
     }
 
     /// The objects that plugins created.
@@ -60,9 +70,10 @@ pub(crate) struct Write {
 
 impl Write {
     /// A create of the given kind.
-    pub(crate) fn of(kind: Arc<Kind>, object: Value) -> Self {
-        let named = meta::namespace(&object);
-        let namespace = if kind.namespaced && named.is_empty() { "new" } else { named }.to_owned();
+    pub(crate) fn new(kind: Arc<Kind>, object: Value) -> Self {
+        let object_namespace = meta::namespace(&object);
+        let namespace =
+            if kind.namespaced && object_namespace.is_empty() { "new" } else { object_namespace }.to_owned();
         Self { context: Context::internal("test"), kind, subresource: "", namespace, object, old: None, dry_run: false }
     }
 
@@ -70,12 +81,12 @@ impl Write {
     pub(crate) fn by_admin(object: Value) -> Self {
         let gvk = meta::gvk(&object);
         let kind = Registry::builtin().by_kind(&gvk.group, &gvk.version, &gvk.kind).unwrap();
-        Self::of(kind, object).by(UserInfo::new("admin", &[MASTERS]))
+        Self::new(kind, object).by(UserInfo::new("admin", &[MASTERS]))
     }
 
     /// A create of a built-in kind.
     pub(crate) fn create(group: &str, resource: &str, object: Value) -> Self {
-        Self::of(Registry::builtin().by_resource(group, "v1", resource).unwrap(), object)
+        Self::new(Registry::builtin().by_resource(group, "v1", resource).unwrap(), object)
     }
 
     /// An update.
@@ -84,7 +95,7 @@ impl Write {
     }
 
     /// Sets the subresource.
-    pub(crate) fn sub(self, subresource: &'static str) -> Self {
+    pub(crate) fn subresource(self, subresource: &'static str) -> Self {
         Self { subresource, ..self }
     }
 
@@ -94,7 +105,7 @@ impl Write {
     }
 
     /// Makes it a dry run.
-    pub(crate) fn dry(self) -> Self {
+    pub(crate) fn dry_run(self) -> Self {
         Self { dry_run: true, ..self }
     }
 
@@ -145,13 +156,13 @@ pub(crate) fn authorizer(store: &FakeStore) -> Authorizer {
     let registry = Registry::builtin();
     let node = NodeAuthorizer::new(reader.clone(), registry, policy::node_rules());
     let rbac = Arc::new(Rbac::new(reader, registry).unwrap());
-    let link = |name: &str, member| Link { name: name.to_owned(), member };
-    let chain = vec![link("node", Member::Node(Arc::new(node))), link("rbac", Member::Rbac(rbac.clone()))];
+    let link = |name: &str, member| NamedAuthorizer { name: name.to_owned(), mode: member };
+    let chain = vec![link("node", Mode::Node(Arc::new(node))), link("rbac", Mode::Rbac(rbac.clone()))];
     Authorizer::new(chain, rbac)
 }
 
-fn unwanted<T>() -> Result<T, Status> {
-    Err(Status::internal("no test of a plugin does that"))
+fn unsupported<T>() -> Result<T, Status> {
+    Err(Status::internal("not supported by FakeStore"))
 }
 
 #[async_trait]
@@ -166,13 +177,13 @@ impl Objects for FakeStore {
     }
 
     async fn catch_up(&self) -> Result<bool, Status> {
-        self.waits.fetch_add(1, Ordering::Relaxed);
+        self.catch_up_calls.fetch_add(1, Ordering::Relaxed);
         Ok(Arc::ptr_eq(&self.store, &self.cache))
     }
 
     async fn create(&self, _: &Context, kind: &Arc<Kind>, _: &str, object: Value) -> Result<Arc<Stored>, Status> {
         self.created.lock().push(object.clone());
-        Ok(Arc::new(Codec::new(kind.clone()).make("/registry/made", &object, 1, None)))
+        Ok(Arc::new(Codec::new(kind.clone()).build("/registry/made", &object, 1, None)))
     }
 
     async fn update(
@@ -184,11 +195,11 @@ impl Objects for FakeStore {
         _: &str,
         _: &mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
     ) -> Result<Arc<Stored>, Status> {
-        unwanted()
+        unsupported()
     }
 
     async fn delete(&self, _: &Context, _: &Arc<Kind>, _: &str, _: &str, _: &Value) -> Result<Value, Status> {
-        unwanted()
+        unsupported()
     }
 
     fn reader(&self) -> &dyn Reader {

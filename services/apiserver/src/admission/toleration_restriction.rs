@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::Toleration as Typed;
+use k8s_openapi::api::core::v1::Toleration as ApiToleration;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use trireme_kinds::quota::is_best_effort;
@@ -17,8 +17,8 @@ use super::{Attributes, Operation, Plugin, configuration};
 use crate::pod::{items, text};
 
 const VERSION: &str = "podtolerationrestriction.admission.k8s.io/v1alpha1";
-const DEFAULTS: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";
-const ALLOWED: &str = "scheduler.alpha.kubernetes.io/tolerationsWhitelist";
+const DEFAULTS_ANNOTATION: &str = "scheduler.alpha.kubernetes.io/defaultTolerations";
+const WHITELIST_ANNOTATION: &str = "scheduler.alpha.kubernetes.io/tolerationsWhitelist";
 const MEMORY_PRESSURE: &str = "node.kubernetes.io/memory-pressure";
 
 /// The `PodTolerationRestriction` admission plugin.
@@ -26,14 +26,14 @@ pub(crate) struct PodTolerationRestriction {
     namespaces: Namespaces,
     pods: Arc<Kind>,
     /// The defaults for namespaces without annotations.
-    cluster: Cluster,
+    cluster: ClusterConfig,
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
-struct Cluster {
-    default: Vec<Typed>,
-    whitelist: Vec<Typed>,
+struct ClusterConfig {
+    default: Vec<ApiToleration>,
+    whitelist: Vec<ApiToleration>,
 }
 
 /// A toleration, with omitted fields empty.
@@ -49,7 +49,7 @@ struct Toleration<'a> {
 // === impl Toleration ===
 
 impl<'a> Toleration<'a> {
-    fn of(toleration: &'a Value) -> Self {
+    fn from_json(toleration: &'a Value) -> Self {
         let [key, operator, value, effect] = ["key", "operator", "value", "effect"].map(|name| text(toleration, name));
         Self { key, operator, value, effect, seconds: toleration["tolerationSeconds"].as_i64() }
     }
@@ -78,18 +78,18 @@ impl<'a> Toleration<'a> {
 }
 
 /// The union of both lists, without tolerations that another one covers.
-pub(super) fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
+pub(super) fn merge(existing: &Value, extra: Vec<Value>) -> Vec<Value> {
     /// The comparison is quadratic. Above this limit all are kept, which tolerates the same taints.
     const MAX_COMPARED: usize = 500;
-    let all: Vec<Value> = items(own).cloned().chain(more).collect();
+    let all: Vec<Value> = items(existing).cloned().chain(extra).collect();
     if all.len() > MAX_COMPARED {
         return all;
     }
     let mut merged: Vec<Value> = Vec::new();
     for (index, value) in all.iter().enumerate() {
-        let this = Toleration::of(value);
-        let covered = merged.iter().any(|retained| Toleration::of(retained).covers(this))
-            || all[index + 1..].iter().map(Toleration::of).any(|later| later != this && later.covers(this));
+        let this = Toleration::from_json(value);
+        let covered = merged.iter().any(|retained| Toleration::from_json(retained).covers(this))
+            || all[index + 1..].iter().map(Toleration::from_json).any(|later| later != this && later.covers(this));
         if !covered {
             merged.push(value.clone());
         }
@@ -98,25 +98,25 @@ pub(super) fn merge(own: &Value, more: Vec<Value>) -> Vec<Value> {
 }
 
 /// Converts tolerations to JSON, omitting empty fields.
-fn plain(tolerations: Vec<Typed>) -> Vec<Value> {
-    let plain = |toleration: Typed| {
+fn to_json(tolerations: Vec<ApiToleration>) -> Vec<Value> {
+    let convert = |toleration: ApiToleration| {
         let mut value = serde_json::to_value(toleration).unwrap_or_default();
         if let Value::Object(fields) = &mut value {
             fields.retain(|_, value| value != "");
         }
         value
     };
-    tolerations.into_iter().map(plain).collect()
+    tolerations.into_iter().map(convert).collect()
 }
 
 /// The tolerations in a namespace's annotation, if it is set.
-fn annotated(namespace: &Value, annotation: &str) -> Result<Option<Vec<Value>>, Status> {
+fn from_annotation(namespace: &Value, annotation: &str) -> Result<Option<Vec<Value>>, Status> {
     match meta::annotation(namespace, annotation) {
         None => Ok(None),
         Some("") => Ok(Some(Vec::new())),
         Some(text) => {
-            let read: Option<Vec<Typed>> = serde_json::from_str(text).map_err(unclassified)?;
-            Ok(Some(plain(read.unwrap_or_default())))
+            let parsed: Option<Vec<ApiToleration>> = serde_json::from_str(text).map_err(unclassified)?;
+            Ok(Some(to_json(parsed.unwrap_or_default())))
         }
     }
 }
@@ -127,7 +127,7 @@ impl PodTolerationRestriction {
     /// Reads the annotations of `namespaces`. The `pods` kind is used to validate tolerations.
     #[must_use]
     pub(crate) fn new(namespaces: Namespaces, pods: Arc<Kind>) -> Self {
-        Self { namespaces, pods, cluster: Cluster::default() }
+        Self { namespaces, pods, cluster: ClusterConfig::default() }
     }
 
     async fn namespace(&self, name: &str) -> Result<Value, Status> {
@@ -139,8 +139,8 @@ impl PodTolerationRestriction {
     }
 
     /// Validates tolerations, with the errors that a Pod would get for them.
-    fn check(&self, name: &str, tolerations: &[Typed]) -> Vec<field::Error> {
-        let spec = json!({"tolerations": plain(tolerations.to_vec())});
+    fn check(&self, name: &str, tolerations: &[ApiToleration]) -> Vec<field::Error> {
+        let spec = json!({"tolerations": to_json(tolerations.to_vec())});
         let pod = json!({"metadata": {"name": "p"}, "spec": spec});
         let mut errors = self.pods.validate_create(&pod, &Context::internal(jiff::Timestamp::now()));
         errors.retain(|error| error.field.starts_with("spec.tolerations"));
@@ -151,12 +151,12 @@ impl PodTolerationRestriction {
     }
 
     fn check_allowed(&self, attributes: &Attributes<'_>, namespace: &Value) -> Result<(), Status> {
-        let (allowed, scope) = match annotated(namespace, ALLOWED)? {
-            Some(own) => (own, "namespace"),
-            None => (plain(self.cluster.whitelist.clone()), "cluster"),
+        let (allowed, scope) = match from_annotation(namespace, WHITELIST_ANNOTATION)? {
+            Some(whitelist) => (whitelist, "namespace"),
+            None => (to_json(self.cluster.whitelist.clone()), "cluster"),
         };
         let is_allowed = |toleration: &Value| {
-            allowed.iter().any(|allowed| Toleration::of(allowed).covers(Toleration::of(toleration)))
+            allowed.iter().any(|allowed| Toleration::from_json(allowed).covers(Toleration::from_json(toleration)))
         };
         if allowed.is_empty() || items(&attributes.object()["spec"]["tolerations"]).all(is_allowed) {
             return Ok(());
@@ -179,7 +179,7 @@ impl Plugin for PodTolerationRestriction {
 
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let Some(document) = configuration else { return Ok(()) };
-        let cluster: Cluster = configuration::typed(document, VERSION, "Configuration")?;
+        let cluster: ClusterConfig = configuration::from_value(document, VERSION, "Configuration")?;
         let mut errors = self.check("default", &cluster.default);
         errors.extend(self.check("whitelist", &cluster.whitelist));
         if !errors.is_empty() {
@@ -194,17 +194,18 @@ impl Plugin for PodTolerationRestriction {
             return Ok(());
         }
         let namespace = self.namespace(attributes.namespace).await?;
-        let mut more = Vec::new();
+        let mut extra = Vec::new();
         if attributes.operation == Operation::Create {
-            more = annotated(&namespace, DEFAULTS)?.unwrap_or_else(|| plain(self.cluster.default.clone()));
+            extra = from_annotation(&namespace, DEFAULTS_ANNOTATION)?
+                .unwrap_or_else(|| to_json(self.cluster.default.clone()));
         }
         if !is_best_effort(attributes.object()) {
-            more.push(json!({"key": MEMORY_PRESSURE, "operator": "Exists", "effect": "NoSchedule"}));
+            extra.push(json!({"key": MEMORY_PRESSURE, "operator": "Exists", "effect": "NoSchedule"}));
         }
         if let Some(spec) = attributes.object.as_deref_mut().and_then(|pod| pod.get_mut("spec"))
-            && !more.is_empty()
+            && !extra.is_empty()
         {
-            spec["tolerations"] = Value::Array(merge(&spec["tolerations"], more));
+            spec["tolerations"] = Value::Array(merge(&spec["tolerations"], extra));
         }
         self.check_allowed(attributes, &namespace)
     }
@@ -229,16 +230,16 @@ mod tests {
     }
 
     /// A Pod's tolerations after admission, given the namespace's annotations and the cluster configuration.
-    async fn admitted(annotations: Value, cluster: Value, container: Value, own: Value) -> Result<Value, Status> {
+    async fn admit(annotations: Value, cluster: Value, container: Value, tolerations: Value) -> Result<Value, Status> {
         let metadata = json!({"name": "new", "annotations": annotations});
         let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
         let kind = |plural: &str| Registry::builtin().by_resource("", "v1", plural).unwrap();
-        let namespaces = Namespaces::new(FakeStore::seen(vec![namespace]), kind("namespaces"));
+        let namespaces = Namespaces::new(FakeStore::cached(vec![namespace]), kind("namespaces"));
         let mut plugin = PodTolerationRestriction::new(namespaces, kind("pods"));
         let mut configuration = json!({"apiVersion": VERSION, "kind": "Configuration"});
         configuration.as_object_mut().unwrap().extend(cluster.as_object().unwrap().clone());
         plugin.configure(Some(configuration)).unwrap();
-        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [container], "tolerations": own}});
+        let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [container], "tolerations": tolerations}});
         let mut created = Write::create("", "pods", pod).mutate(&plugin).await?;
         Ok(created["spec"]["tolerations"].take())
     }
@@ -247,26 +248,26 @@ mod tests {
     #[tokio::test]
     async fn merges_and_validates_tolerations() {
         let list = |value: &str| json!([equal(value)]).to_string();
-        let nothing = || json!({});
+        let empty = || json!({});
         let best_effort = || json!({"name": "c"});
         let burstable = json!({"name": "c", "resources": {"limits": {"cpu": "1"}, "requests": {"cpu": "500m"}}});
         let pressure = json!({"key": MEMORY_PRESSURE, "operator": "Exists", "effect": "NoSchedule"});
         let default = json!({"default": [equal("testValue")]});
-        for (annotations, cluster, container, own, merged) in [
-            (nothing(), default.clone(), best_effort(), json!([]), json!([equal("testValue")])),
-            (nothing(), default.clone(), best_effort(), json!([equal("testValue")]), json!([equal("testValue")])),
-            (json!({DEFAULTS: ""}), default, best_effort(), json!([]), json!([])),
-            (json!({DEFAULTS: list("a")}), nothing(), best_effort(), json!([]), json!([equal("a")])),
+        for (annotations, cluster, container, tolerations, merged) in [
+            (empty(), default.clone(), best_effort(), json!([]), json!([equal("testValue")])),
+            (empty(), default.clone(), best_effort(), json!([equal("testValue")]), json!([equal("testValue")])),
+            (json!({DEFAULTS_ANNOTATION: ""}), default, best_effort(), json!([]), json!([])),
+            (json!({DEFAULTS_ANNOTATION: list("a")}), empty(), best_effort(), json!([]), json!([equal("a")])),
             (
-                json!({DEFAULTS: list("a"), ALLOWED: list("a")}),
-                nothing(),
+                json!({DEFAULTS_ANNOTATION: list("a"), WHITELIST_ANNOTATION: list("a")}),
+                empty(),
                 best_effort(),
                 json!([]),
                 json!([equal("a")]),
             ),
-            (json!({DEFAULTS: list("a")}), nothing(), burstable, json!([]), json!([equal("a"), pressure])),
+            (json!({DEFAULTS_ANNOTATION: list("a")}), empty(), burstable, json!([]), json!([equal("a"), pressure])),
         ] {
-            let found = admitted(annotations.clone(), cluster, container, own).await.unwrap();
+            let found = admit(annotations.clone(), cluster, container, tolerations).await.unwrap();
             assert_eq!(found, merged, "{annotations}");
         }
         let conflict = |scope: &str| {
@@ -274,11 +275,16 @@ mod tests {
                 "pod tolerations (possibly merged with namespace default tolerations) conflict with its {scope} whitelist"
             )
         };
-        let rejected =
-            admitted(json!({DEFAULTS: list("a"), ALLOWED: list("b")}), nothing(), best_effort(), json!([])).await;
+        let rejected = admit(
+            json!({DEFAULTS_ANNOTATION: list("a"), WHITELIST_ANNOTATION: list("b")}),
+            empty(),
+            best_effort(),
+            json!([]),
+        )
+        .await;
         assert_eq!(rejected.map_err(|status| (status.code, status.message)), Err((500, conflict("namespace"))));
         let whitelist = json!({"whitelist": [equal("b")]});
-        let rejected = admitted(nothing(), whitelist, best_effort(), json!([equal("a")])).await;
+        let rejected = admit(empty(), whitelist, best_effort(), json!([equal("a")])).await;
         assert_eq!(rejected.unwrap_err().message, conflict("cluster"));
     }
 
@@ -293,9 +299,9 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_is_checked() {
+    fn rejects_invalid_configuration() {
         let kind = |plural: &str| Registry::builtin().by_resource("", "v1", plural).unwrap();
-        let namespaces = Namespaces::new(FakeStore::seen(Vec::new()), kind("namespaces"));
+        let namespaces = Namespaces::new(FakeStore::cached(Vec::new()), kind("namespaces"));
         let mut plugin = PodTolerationRestriction::new(namespaces, kind("pods"));
         let whitelist = json!([{"key": "k", "operator": "Perhaps"}]);
         let document = json!({"apiVersion": VERSION, "kind": "Configuration", "whitelist": whitelist});

@@ -1,5 +1,5 @@
-//! DefaultTolerationSeconds lets a Pod stay on a not-ready or unreachable node for a while. ExtendedResourceToleration lets
-//! a Pod that requests devices run on the nodes reserved for them.
+//! DefaultTolerationSeconds lets a Pod stay on a not-ready or unreachable node for a while. ExtendedResourceToleration
+//! lets a Pod that requests devices run on the nodes reserved for them.
 
 use std::collections::BTreeSet;
 
@@ -70,7 +70,7 @@ impl Plugin for ExtendedResourceToleration {
             requested.map(|(name, _)| name).filter(|name| is_extended(name)).cloned().collect();
         for device in devices {
             let toleration = json!({"key": device, "operator": "Exists", "effect": "NoSchedule"});
-            if !items(&spec["tolerations"]).any(|known| *known == toleration) {
+            if !items(&spec["tolerations"]).any(|existing| *existing == toleration) {
                 tree::push(&mut spec["tolerations"], toleration);
             }
         }
@@ -99,9 +99,9 @@ mod tests {
         let list = spec["tolerations"].as_array().unwrap();
         assert_eq!(list.len(), 2);
         assert_eq!((&list[0]["tolerationSeconds"], &list[1]["tolerationSeconds"]), (&json!(5), &json!(60)));
-        let mut all = json!({"tolerations": [{"operator": "Exists"}]});
-        add_defaults(&mut all, [300, 300]);
-        assert_eq!(all["tolerations"].as_array().unwrap().len(), 1);
+        let mut tolerates_all = json!({"tolerations": [{"operator": "Exists"}]});
+        add_defaults(&mut tolerates_all, [300, 300]);
+        assert_eq!(tolerates_all["tolerations"].as_array().unwrap().len(), 1);
     }
 
     #[tokio::test]
@@ -114,11 +114,12 @@ mod tests {
             requests("example.com/a")
         ]);
         let toleration = |key: &str| json!({"key": key, "operator": "Exists", "effect": "NoSchedule"});
-        let own = json!([toleration("example.com/b")]);
-        let spec = json!({"containers": containers, "initContainers": [requests("example.com/c")], "tolerations": own});
+        let existing = json!([toleration("example.com/b")]);
+        let spec =
+            json!({"containers": containers, "initContainers": [requests("example.com/c")], "tolerations": existing});
         let write = Write::create("", "pods", json!({"metadata": {"name": "p"}, "spec": spec}));
         let created = write.mutate(&ExtendedResourceToleration).await.unwrap();
-        let all = ["example.com/b", "example.com/a", "example.com/c"].map(toleration);
-        assert_eq!(created["spec"]["tolerations"], json!(all));
+        let expected = ["example.com/b", "example.com/a", "example.com/c"].map(toleration);
+        assert_eq!(created["spec"]["tolerations"], json!(expected));
     }
 }

@@ -37,7 +37,7 @@ impl Plugin for PodTopologyLabels {
             return Ok(());
         }
         let object = attributes.object();
-        let binding = attributes.is_sub("", "pods", "binding");
+        let binding = attributes.is_subresource("", "pods", "binding");
         let node = if binding && object["target"]["kind"] == "Node" {
             &object["target"]["name"]
         } else if attributes.is("", "pods") {
@@ -69,13 +69,13 @@ mod tests {
     #[tokio::test]
     async fn pods_and_their_binding_subresource_get_the_zone() {
         let metadata = json!({"name": "n", "labels": {"topology.kubernetes.io/zone": "z", "other": "o"}});
-        let objects = FakeStore::seen(vec![json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})]);
+        let objects = FakeStore::cached(vec![json!({"apiVersion": "v1", "kind": "Node", "metadata": metadata})]);
         let plugin = PodTopologyLabels::new(objects, Registry::builtin().by_resource("", "v1", "nodes").unwrap());
         let (binding, zone) =
             (json!({"target": {"kind": "Node", "name": "n"}}), json!({"topology.kubernetes.io/zone": "z"}));
         for (write, labels) in [
             (Write::create("", "pods", json!({"spec": {"nodeName": "n"}})), zone.clone()),
-            (Write::create("", "pods", binding.clone()).sub("binding"), zone),
+            (Write::create("", "pods", binding.clone()).subresource("binding"), zone),
             (Write::create("", "bindings", binding), json!(null)),
         ] {
             assert_eq!(write.mutate(&plugin).await.unwrap()["metadata"]["labels"], labels);

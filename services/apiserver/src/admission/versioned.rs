@@ -25,7 +25,7 @@ pub(super) struct VersionedObjects<'a> {
 #[derive(Debug, Clone)]
 pub(super) enum VersionedObject<'a> {
     /// In the request's version.
-    Own(&'a Value),
+    Original(&'a Value),
     /// Converted to another version.
     Converted(Arc<Value>),
 }
@@ -33,13 +33,13 @@ pub(super) enum VersionedObject<'a> {
 /// A write's objects in other versions. Each is converted once per version.
 #[derive(Debug, Default)]
 pub(crate) struct Versions {
-    new: Known,
-    old: Known,
+    new: ConversionCache,
+    old: ConversionCache,
 }
 
 /// One object in the versions requested so far.
 #[derive(Debug, Default)]
-struct Known(Mutex<Vec<(GroupVersionKind, Arc<Value>)>>);
+struct ConversionCache(Mutex<Vec<(GroupVersionKind, Arc<Value>)>>);
 
 // === impl VersionedObjects ===
 
@@ -52,14 +52,14 @@ impl<'a> VersionedObjects<'a> {
     ) -> Result<Self, Status> {
         let (object, old) = (attributes.object.as_deref(), attributes.old);
         if matched.gvk == attributes.gvk() {
-            return Ok(Self { object: object.map(VersionedObject::Own), old: old.map(VersionedObject::Own) });
+            return Ok(Self { object: object.map(VersionedObject::Original), old: old.map(VersionedObject::Original) });
         }
-        let Versions { new: known_new, old: known_old } = &attributes.versions;
+        let Versions { new: new_cache, old: old_cache } = &attributes.versions;
         let mut converted = [None, None];
-        for (converted, (known, object)) in converted.iter_mut().zip([(known_new, object), (known_old, old)]) {
+        for (converted, (cache, object)) in converted.iter_mut().zip([(new_cache, object), (old_cache, old)]) {
             if let Some(object) = object {
-                let seen = known.get(converter, attributes.kind, matched, object).await?;
-                *converted = Some(VersionedObject::Converted(seen));
+                let value = cache.get(converter, attributes.kind, matched, object).await?;
+                *converted = Some(VersionedObject::Converted(value));
             }
         }
         let [object, old] = converted;
@@ -74,7 +74,7 @@ impl Deref for VersionedObject<'_> {
 
     fn deref(&self) -> &Value {
         match self {
-            Self::Own(object) => object,
+            Self::Original(object) => object,
             Self::Converted(object) => object,
         }
     }
@@ -84,7 +84,7 @@ impl VersionedObject<'_> {
     /// An owned copy, for mutation.
     pub(super) fn into_owned(self) -> Value {
         match self {
-            Self::Own(object) => object.clone(),
+            Self::Original(object) => object.clone(),
             Self::Converted(object) => Arc::unwrap_or_clone(object),
         }
     }
@@ -94,14 +94,14 @@ impl VersionedObject<'_> {
 
 impl Versions {
     /// Drops the conversions of the new object, which may have changed.
-    pub(super) fn forget(&self) {
+    pub(super) fn invalidate(&self) {
         self.new.0.lock().clear();
     }
 }
 
-// === impl Known ===
+// === impl ConversionCache ===
 
-impl Known {
+impl ConversionCache {
     /// Converts `object` from `from` to the version of the matching rule.
     async fn get(
         &self,
@@ -110,13 +110,13 @@ impl Known {
         matched: &Matched,
         object: &Value,
     ) -> Result<Arc<Value>, Status> {
-        let known = self.0.lock().iter().find(|(gvk, _)| *gvk == matched.gvk).map(|(_, seen)| seen.clone());
-        if let Some(known) = known {
-            return Ok(known);
+        let cached = self.0.lock().iter().find(|(gvk, _)| *gvk == matched.gvk).map(|(_, converted)| converted.clone());
+        if let Some(cached) = cached {
+            return Ok(cached);
         }
-        let seen = converter.convert(from, &matched.kind, object.clone()).await;
-        let seen = Arc::new(seen.map_err(|status| Status::internal(status.message))?);
-        self.0.lock().push((matched.gvk.clone(), seen.clone()));
-        Ok(seen)
+        let converted = converter.convert(from, &matched.kind, object.clone()).await;
+        let converted = Arc::new(converted.map_err(|status| Status::internal(status.message))?);
+        self.0.lock().push((matched.gvk.clone(), converted.clone()));
+        Ok(converted)
     }
 }

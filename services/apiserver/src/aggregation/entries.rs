@@ -8,7 +8,7 @@ pub(crate) fn find(list: &Value, group: &str, version: &str) -> Value {
     let mut versions = groups
         .filter(|item| item["metadata"]["name"].as_str().unwrap_or_default() == group)
         .flat_map(|item| item["versions"].as_array().into_iter().flatten());
-    let mut entry = versions.find(|known| known["version"] == version).cloned().unwrap_or_else(|| json!({}));
+    let mut entry = versions.find(|item| item["version"] == version).cloned().unwrap_or_else(|| json!({}));
     // Old clients crash if it is missing.
     for resource in entry.get_mut("resources").and_then(Value::as_array_mut).into_iter().flatten() {
         let subresources = resource.get_mut("subresources").and_then(Value::as_array_mut);
@@ -28,37 +28,38 @@ fn ensure_kind(resource: &mut Value) {
 }
 
 /// Converts the resources of an `APIResourceList`, each with its subresources.
-pub(crate) fn converted(list: &Value) -> Vec<Value> {
-    let mut all: Vec<Value> = Vec::new();
+pub(crate) fn from_resource_list(list: &Value) -> Vec<Value> {
+    let mut entries: Vec<Value> = Vec::new();
     for resource in list["resources"].as_array().into_iter().flatten() {
         let text = |key: &str| resource[key].as_str().unwrap_or_default();
         let kind = json!({"group": text("group"), "version": text("version"), "kind": text("kind")});
         let scope = if resource["namespaced"] == true { "Namespaced" } else { "Cluster" };
-        let (name, below) = text("name").split_once('/').unwrap_or((text("name"), ""));
-        let at = all.iter().position(|known| known["resource"] == name).unwrap_or_else(|| {
-            all.push(json!({"resource": name, "responseKind": Value::Null, "scope": scope}));
-            all.len() - 1
+        let (name, subresource_name) = text("name").split_once('/').unwrap_or((text("name"), ""));
+        let index = entries.iter().position(|item| item["resource"] == name).unwrap_or_else(|| {
+            entries.push(json!({"resource": name, "responseKind": Value::Null, "scope": scope}));
+            entries.len() - 1
         });
-        let Some(entry) = all[at].as_object_mut() else { continue };
-        if !below.is_empty() {
-            let subresource = json!({"subresource": below, "responseKind": kind, "verbs": resource["verbs"]});
-            if let Value::Array(all) = entry.entry("subresources").or_insert_with(|| json!([])) {
-                all.push(subresource);
+        let Some(entry) = entries[index].as_object_mut() else { continue };
+        if !subresource_name.is_empty() {
+            let subresource =
+                json!({"subresource": subresource_name, "responseKind": kind, "verbs": resource["verbs"]});
+            if let Value::Array(subresources) = entry.entry("subresources").or_insert_with(|| json!([])) {
+                subresources.push(subresource);
             }
             continue;
         }
-        let known = [
+        let field_map = [
             ("singularResource", "singularName"),
             ("verbs", "verbs"),
             ("shortNames", "shortNames"),
             ("categories", "categories"),
         ];
-        let given = known.iter().filter_map(|(to, from)| Some(((*to).to_owned(), resource.get(*from)?.clone())));
-        entry.extend(given.collect::<Map<_, _>>());
+        let fields = field_map.iter().filter_map(|(to, from)| Some(((*to).to_owned(), resource.get(*from)?.clone())));
+        entry.extend(fields.collect::<Map<_, _>>());
         entry.insert("responseKind".into(), kind);
     }
-    all.iter_mut().for_each(ensure_kind);
-    all
+    entries.iter_mut().for_each(ensure_kind);
+    entries
 }
 
 #[cfg(test)]
@@ -73,7 +74,7 @@ mod tests {
         ]});
         let kind = json!({"group": "", "version": "", "kind": "Flunder"});
         assert_eq!(
-            converted(&list),
+            from_resource_list(&list),
             [json!({
                 "resource": "flunders", "responseKind": kind, "scope": "Namespaced", "singularResource": "flunder",
                 "verbs": ["get"], "shortNames": ["fl"],
@@ -83,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn the_entry_of_a_version_is_found() {
+    fn finds_version_entry() {
         let resource = json!({"resource": "flunders", "scope": "Namespaced"});
         let versions = json!([{"version": "v1", "resources": []}, {"version": "v2", "resources": [resource]}]);
         let list =
@@ -92,7 +93,10 @@ mod tests {
         assert_eq!(found["resources"][0]["responseKind"]["kind"], "");
         assert_eq!(find(&list, "w", "v3"), json!({}));
         let versions = json!([{"version": "v1", "resources": ["x", {"subresources": [1]}]}]);
-        let odd = find(&json!({"items": [{"metadata": {"name": "w"}, "versions": versions}]}), "w", "v1");
-        assert_eq!((&odd["resources"][0], &odd["resources"][1]["subresources"]), (&json!("x"), &json!([1])));
+        let malformed = find(&json!({"items": [{"metadata": {"name": "w"}, "versions": versions}]}), "w", "v1");
+        assert_eq!(
+            (&malformed["resources"][0], &malformed["resources"][1]["subresources"]),
+            (&json!("x"), &json!([1]))
+        );
     }
 }

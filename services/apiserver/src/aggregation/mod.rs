@@ -1,9 +1,9 @@
 //! API aggregation: an APIService delegates a group and version to an extension API server.
 //!
 //! [`crate::subresources`] proxies the requests, passing the user in headers that the front proxy certificate
-//! authenticates. The server's kinds are merged into discovery and OpenAPI. Bootstrap controllers maintain the APIService
-//! objects ([`crate::controllers::api_services`]), their conditions ([`crate::controllers::availability`]) and the documents
-//! ([`crate::controllers::remote_documents`]).
+//! authenticates. The server's kinds are merged into discovery and OpenAPI. Bootstrap controllers maintain the
+//! APIService objects ([`crate::controllers::api_services`]), their conditions ([`crate::controllers::availability`])
+//! and the documents ([`crate::controllers::remote_documents`]).
 
 pub(crate) mod entries;
 pub(crate) mod priorities;
@@ -35,7 +35,7 @@ use crate::outbound::service::Routing;
 use crate::required_kinds;
 
 /// The connection timeout.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The maximum size of a document from an aggregated server.
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
 
@@ -67,7 +67,7 @@ struct Inner {
     api_services: Arc<Kind>,
     /// The front proxy's certificate.
     identity: Option<Identity>,
-    known: Derived<Arc<[Arc<Server>]>, 1>,
+    servers: Derived<Arc<[Arc<Server>]>, 1>,
     remotes: Arc<ArcSwap<Remotes>>,
 }
 
@@ -84,7 +84,7 @@ impl Aggregation {
             api_services: required_kinds::kind(registry, "apiregistration.k8s.io", "apiservices")?,
             reader,
             identity,
-            known: Derived::default(),
+            servers: Derived::default(),
             remotes: Arc::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
@@ -99,16 +99,17 @@ impl Aggregation {
     /// The aggregated servers, according to the current APIServices.
     #[must_use]
     pub(crate) fn servers(&self) -> Arc<[Arc<Server>]> {
-        let Inner { reader, api_services, identity, known, .. } = &*self.inner;
-        known.now(&**reader, [api_services], |before| {
+        let Inner { reader, api_services, identity, servers: cache, .. } = &*self.inner;
+        cache.get(&**reader, [api_services], |previous| {
             let objects = reader.list(api_services, None);
-            let servers = objects.iter().filter_map(|object| Server::of(&object.value(), identity.as_ref()));
+            let servers =
+                objects.iter().filter_map(|object| Server::from_api_service(&object.value(), identity.as_ref()));
             // Reuse a server whose APIService is unchanged, so that it need not be queried again.
-            let retained = |server: Server| match before.iter().find(|known| known.is(&server)) {
-                Some(known) => known.clone(),
+            let reuse = |server: Server| match previous.iter().find(|existing| existing.same_config(&server)) {
+                Some(existing) => existing.clone(),
                 None => Arc::new(server),
             };
-            servers.map(retained).collect()
+            servers.map(reuse).collect()
         })
     }
 
@@ -124,7 +125,8 @@ impl Aggregation {
                 (parts.next()?, parts.next()?)
             }
         };
-        let has_document = || self.inner.remotes.load().get(group, version).is_some_and(|it| it.document.is_some());
+        let has_document =
+            || self.inner.remotes.load().get(group, version).is_some_and(|remote| remote.openapi_v3_url.is_some());
         let servers = self.servers();
         let server = servers.iter().find(|server| server.group == group && server.version == version)?;
         // A document that the server lacks is generated here from those it has.
@@ -133,7 +135,7 @@ impl Aggregation {
 
     /// Returns the address of one ready endpoint of the server's Service.
     pub(crate) fn locate(&self, server: &Server) -> Result<Address, Status> {
-        let (host, port) = server.service.locate(&*self.inner.reader)?;
+        let (host, port) = server.service.resolve(&*self.inner.reader)?;
         Ok(Address { host, port })
     }
 
@@ -169,20 +171,21 @@ impl Address {
         server: &Server,
         path: &str,
         headers: &[(HeaderName, &str)],
-        connect_timeout: Duration,
+        request_timeout: Duration,
     ) -> Result<Response<Bytes>, String> {
         let url = self.url(path);
-        let mut all = identity_headers(&UserInfo::new("system:kube-aggregator", &[MASTERS]));
+        let mut all_headers = identity_headers(&UserInfo::new("system:kube-aggregator", &[MASTERS]));
         for (name, value) in headers {
-            all.extend(HeaderValue::from_str(value).ok().map(|value| (name.clone(), value)));
+            all_headers.extend(HeaderValue::from_str(value).ok().map(|value| (name.clone(), value)));
         }
         let exchange = async {
-            let response = self.send(server, Method::GET, path, all, empty()).await.map_err(|status| status.message)?;
+            let response =
+                self.send(server, Method::GET, path, all_headers, empty()).await.map_err(|status| status.message)?;
             let (head, body) = response.into_parts();
             let body = Limited::new(body, MAX_DOCUMENT_BYTES).collect().await.map_err(|error| error.to_string())?;
             Ok::<_, String>(Response::from_parts(head, body.to_bytes()))
         };
-        match timeout(connect_timeout, exchange).await {
+        match timeout(request_timeout, exchange).await {
             Ok(response) => response.map_err(|reason| format!("failing or missing response from {url}: {reason}")),
             Err(_) => Err(format!("timed out waiting for {url}")),
         }
@@ -200,7 +203,8 @@ impl Address {
         let tls = server.tls.clone().map_err(Status::internal)?;
         let name = server.service.host();
         let tls = Some((name.as_str(), tls));
-        let endpoint = Endpoint { host: &self.host, port: self.port, foreign: false, connect_timeout: TIMEOUT, tls };
+        let endpoint =
+            Endpoint { host: &self.host, port: self.port, untrusted: false, connect_timeout: CONNECT_TIMEOUT, tls };
         endpoint.send(method, path_and_query, headers, body).await
     }
 }
@@ -209,20 +213,20 @@ impl Address {
 #[must_use]
 pub(crate) fn identity_headers(user: &UserInfo) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    let mut put = |name: &str, value: &str| {
+    let mut append = |name: &str, value: &str| {
         // Names need not be ASCII.
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::from_bytes(value.as_bytes())) {
             headers.append(name, value);
         }
     };
-    put("x-remote-user", &user.name);
+    append("x-remote-user", &user.name);
     if !user.uid.is_empty() {
-        put("x-remote-uid", &user.uid);
+        append("x-remote-uid", &user.uid);
     }
-    user.groups.iter().for_each(|group| put("x-remote-group", group));
+    user.groups.iter().for_each(|group| append("x-remote-group", group));
     for (key, values) in &user.extra {
         let name = format!("x-remote-extra-{}", utf8_percent_encode(key, TOKEN));
-        values.iter().for_each(|value| put(&name, value));
+        values.iter().for_each(|value| append(&name, value));
     }
     headers
 }
@@ -236,12 +240,12 @@ mod tests {
         let mut user = UserInfo::new("alice", &["a", "b"]);
         user.extra.insert("example.com/scope".into(), vec!["x".into(), "y".into()]);
         let headers = identity_headers(&user);
-        let all =
+        let values =
             |name: &str| -> Vec<_> { headers.get_all(name).iter().map(|value| value.to_str().unwrap()).collect() };
-        assert_eq!(all("x-remote-user"), ["alice"]);
-        assert_eq!(all("x-remote-group"), ["a", "b"]);
-        assert_eq!(all("x-remote-extra-example.com%2fscope"), ["x", "y"]);
-        assert!(all("x-remote-uid").is_empty());
+        assert_eq!(values("x-remote-user"), ["alice"]);
+        assert_eq!(values("x-remote-group"), ["a", "b"]);
+        assert_eq!(values("x-remote-extra-example.com%2fscope"), ["x", "y"]);
+        assert!(values("x-remote-uid").is_empty());
     }
     #[test]
     fn identity_headers_allow_non_ascii_names() {

@@ -1,7 +1,7 @@
 //! The order of groups and versions. Clients resolve an ambiguous name to the first group that has it.
 
 /// This server's built-in groups: group, version, group priority, and version priority.
-pub(crate) const OWN: [(&str, &str, i64, i64); 23] = [
+pub(crate) const BUILTIN: [(&str, &str, i64, i64); 23] = [
     ("", "v1", 18_000, 1),
     ("apps", "v1", 17_800, 15),
     ("events.k8s.io", "v1", 17_750, 15),
@@ -33,7 +33,8 @@ pub(crate) const CUSTOM: (i64, i64) = (1000, 100);
 
 /// The priorities of a group and version of this server.
 #[must_use]
-pub(crate) fn of(group: &str, version: &str) -> (i64, i64) {
-    let own = OWN.iter().find(|(known, of, ..)| (*known, *of) == (group, version));
-    own.map_or(CUSTOM, |(.., group, version)| (*group, *version))
+pub(crate) fn lookup(group: &str, version: &str) -> (i64, i64) {
+    let builtin =
+        BUILTIN.iter().find(|(entry_group, entry_version, ..)| (*entry_group, *entry_version) == (group, version));
+    builtin.map_or(CUSTOM, |(.., group, version)| (*group, *version))
 }

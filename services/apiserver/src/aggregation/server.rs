@@ -44,9 +44,9 @@ pub(crate) struct Server {
 
 impl Server {
     /// Returns the server that an APIService refers to, or `None` if it is served locally.
-    pub(super) fn of(api_service: &Value, identity: Option<&Identity>) -> Option<Self> {
+    pub(super) fn from_api_service(api_service: &Value, identity: Option<&Identity>) -> Option<Self> {
         let spec = &api_service["spec"];
-        let service = ServiceReference::read(&spec["service"])?;
+        let service = ServiceReference::from_value(&spec["service"])?;
         let text = |key: &str| spec[key].as_str().unwrap_or_default().to_owned();
         Some(Self {
             name: meta::name(api_service).to_owned(),
@@ -54,7 +54,7 @@ impl Server {
             version: text("version"),
             group_priority: spec["groupPriorityMinimum"].as_i64().unwrap_or_default(),
             version_priority: spec["versionPriority"].as_i64().unwrap_or_default(),
-            available: conditions::holds(api_service, "Available"),
+            available: conditions::is_true(api_service, "Available"),
             discovery: declared_resources(api_service),
             tls: tls(spec, identity),
             spec: spec.clone(),
@@ -63,7 +63,7 @@ impl Server {
     }
 
     /// Whether both have the same configuration. All other fields derive from those compared.
-    pub(super) fn is(&self, other: &Self) -> bool {
+    pub(super) fn same_config(&self, other: &Self) -> bool {
         (&self.name, self.available, &self.spec, &self.discovery)
             == (&other.name, other.available, &other.spec, &other.discovery)
     }
@@ -86,6 +86,6 @@ fn tls(spec: &Value, identity: Option<&Identity>) -> Result<Arc<ClientConfig>, S
         return insecure_client_config(identity, protocols).map_err(|error| error.to_string());
     }
     let bundle = spec["caBundle"].as_str().unwrap_or_default();
-    let authorities = STANDARD.decode(bundle).map_err(|error| format!("spec.caBundle: {error}"))?;
-    client_config_with(trust::verifier(&authorities)?, identity, protocols).map_err(|error| error.to_string())
+    let ca_bundle = STANDARD.decode(bundle).map_err(|error| format!("spec.caBundle: {error}"))?;
+    client_config_with(trust::verifier(&ca_bundle)?, identity, protocols).map_err(|error| error.to_string())
 }

@@ -22,7 +22,7 @@ use trireme_machinery::meta;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::Status;
 
-pub(crate) use ports::{PortRange, all_of as ports_of, reservation, reservation_kind};
+pub(crate) use ports::{PortRange, allocated_ports as ports_of, reservation, reservation_kind};
 pub(crate) use range::AddressRange;
 
 use crate::config::Config;
@@ -30,7 +30,7 @@ use crate::contract::{Context, LinkedWrite, LinkedWrites, Objects};
 use crate::error::Error;
 use crate::required_kinds;
 use spec::{
-    cluster_ips, has_cluster_ip, is_headless, node_ports, set_cluster_ips, wants_health_check, wants_node_ports,
+    cluster_ips, has_cluster_ip, is_headless, needs_health_check, needs_node_ports, node_ports, set_cluster_ips,
 };
 
 /// The label that marks an IPAddress as managed by this allocator.
@@ -38,7 +38,7 @@ pub(crate) const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
 /// This allocator's value for that label.
 pub(crate) const MANAGER: &str = "ipallocator.k8s.io";
 /// The label for an IPAddress's family.
-pub(crate) const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
+pub(crate) const FAMILY_LABEL: &str = "ipaddress.kubernetes.io/ip-family";
 
 /// Allocates cluster IPs and node ports to Services.
 pub(crate) struct Allocator {
@@ -63,7 +63,8 @@ impl Allocator {
             ports: ports.map_err(|reason| Error::Flag(format!("--service-node-port-range: {reason}")))?,
             services: required_kinds::kind(registry, "", "services")?,
             addresses: required_kinds::kind(registry, "networking.k8s.io", "ipaddresses")?,
-            reservations: reservation_kind(registry).ok_or_else(|| Error::Kind("rangeallocations".to_owned()))?,
+            reservations: reservation_kind(registry)
+                .ok_or_else(|| Error::MissingKind("rangeallocations".to_owned()))?,
         })
     }
 
@@ -83,18 +84,18 @@ impl Allocator {
         self.ranges.iter().find(|range| range.family() == family)
     }
 
-    fn is_taken(&self, address: IpAddr) -> bool {
+    fn is_allocated(&self, address: IpAddr) -> bool {
         self.objects.reader().get(&self.addresses, "", &address.to_string()).is_some()
     }
 
     /// The IPAddress that records that `service` holds `address`.
     #[must_use]
-    pub(crate) fn record(&self, address: IpAddr, service: &Value) -> Value {
+    pub(crate) fn ip_address_object(&self, address: IpAddr, service: &Value) -> Value {
         let family = if address.is_ipv4() { "IPv4" } else { "IPv6" };
         json!({
             "apiVersion": "networking.k8s.io/v1",
             "kind": "IPAddress",
-            "metadata": {"name": address.to_string(), "labels": {FAMILY: family, MANAGED_BY: MANAGER}},
+            "metadata": {"name": address.to_string(), "labels": {FAMILY_LABEL: family, MANAGED_BY: MANAGER}},
             "spec": {"parentRef": {
                 "group": "", "resource": "services",
                 "namespace": meta::namespace(service), "name": meta::name(service),
@@ -104,51 +105,52 @@ impl Allocator {
 
     /// Fills in the addresses that `service` lacks and returns the new ones.
     fn allocate_addresses(&self, service: &mut Value, from: usize) -> Result<Vec<IpAddr>, Status> {
-        let families: Vec<String> = families::of(service);
+        let families: Vec<String> = families::ip_families(service);
         let mut ips = cluster_ips(service);
-        let mut new = Vec::new();
+        let mut allocated = Vec::new();
         for (index, family) in families.iter().enumerate().skip(from) {
             let Some(range) = self.range_of(family) else { continue };
-            let given = ips.get(index).cloned().unwrap_or_default();
-            let address = if given.is_empty() {
-                let free = range.pick(|address| self.is_taken(address) || new.contains(&address));
+            let specified = ips.get(index).cloned().unwrap_or_default();
+            let address = if specified.is_empty() {
+                let free = range.pick(|address| self.is_allocated(address) || allocated.contains(&address));
                 free.ok_or_else(|| {
                     let name = quote(meta::name(service));
                     Status::internal(format!("failed to allocate a serviceIP for Service {name}: range is full"))
                 })?
             } else {
-                let wanted: IpAddr =
-                    given.parse().map_err(|_| Status::internal(format!("failed to parse service IP {given:?}")))?;
-                let reason = if !range.contains(wanted) {
+                let requested: IpAddr = specified
+                    .parse()
+                    .map_err(|_| Status::internal(format!("failed to parse service IP {specified:?}")))?;
+                let reason = if !range.contains(requested) {
                     Some(format!(
-                        "the provided IP ({wanted}) is not in the valid range. The range of valid IPs is {range}"
+                        "the provided IP ({requested}) is not in the valid range. The range of valid IPs is {range}"
                     ))
                 } else {
-                    self.is_taken(wanted).then(|| "provided IP is already allocated".to_owned())
+                    self.is_allocated(requested).then(|| "provided IP is already allocated".to_owned())
                 };
                 if let Some(reason) = reason {
                     let path = Path::new("spec").child("clusterIPs");
-                    let error = field::invalid(&path, &ips, format!("failed to allocate IP {given}: {reason}"));
+                    let error = field::invalid(&path, &ips, format!("failed to allocate IP {specified}: {reason}"));
                     return Err(invalid(service, error));
                 }
-                wanted
+                requested
             };
             if index < ips.len() {
                 ips[index] = address.to_string();
             } else {
                 ips.push(address.to_string());
             }
-            new.push(address);
+            allocated.push(address);
         }
         set_cluster_ips(service, &ips);
-        Ok(new)
+        Ok(allocated)
     }
 
     fn linked_writes(&self, service: &Value, addresses: &[IpAddr], ports: &[u16]) -> Vec<LinkedWrite> {
         let addresses = addresses.iter().map(|address| LinkedWrite::Create {
             kind: self.addresses.clone(),
             namespace: String::new(),
-            object: self.record(*address, service),
+            object: self.ip_address_object(*address, service),
         });
         let ports = ports.iter().map(|port| LinkedWrite::Create {
             kind: self.reservations.clone(),
@@ -168,7 +170,7 @@ impl Allocator {
 
     fn port_in_use(&self, port: u16) -> bool {
         let services = self.objects.reader().list(&self.services, None);
-        services.iter().any(|service| ports::all_of(&service.value()).contains(&port))
+        services.iter().any(|service| ports::allocated_ports(&service.value()).contains(&port))
     }
 
     fn invalid_port(service: &Value, index: usize, port: u16, reason: &str) -> Status {
@@ -190,20 +192,20 @@ fn invalid(service: &Value, error: field::Error) -> Status {
 #[async_trait]
 impl LinkedWrites for Allocator {
     async fn create(&self, _context: &Context, object: &mut Value, dry_run: bool) -> Result<Vec<LinkedWrite>, Status> {
-        spec::normalise_cluster_ips(object, None);
-        families::settle(object, None, &self.ranges)?;
+        spec::normalize_cluster_ips(object, None);
+        families::init_ip_families(object, None, &self.ranges)?;
         let mut addresses = Vec::new();
         // `clusterIPs` without `clusterIP` is left for validation to reject.
-        let contradicts =
+        let lacks_primary_ip =
             object["spec"]["clusterIP"].as_str().is_none_or(str::is_empty) && !cluster_ips(object).is_empty();
-        if has_cluster_ip(object) && !is_headless(object) && !contradicts {
+        if has_cluster_ip(object) && !is_headless(object) && !lacks_primary_ip {
             addresses = self.allocate_addresses(object, 0)?;
         }
         let mut ports = Vec::new();
-        if wants_node_ports(object) || !node_ports(object).is_empty() {
+        if needs_node_ports(object) || !node_ports(object).is_empty() {
             ports = self.allocate_ports(object, &[])?;
         }
-        if wants_health_check(object) {
+        if needs_health_check(object) {
             ports.extend(self.allocate_health_check(object, &ports)?);
         }
         Ok(if dry_run { Vec::new() } else { self.linked_writes(object, &addresses, &ports) })
@@ -216,43 +218,43 @@ impl LinkedWrites for Allocator {
         old: &Value,
         dry_run: bool,
     ) -> Result<Vec<LinkedWrite>, Status> {
-        spec::keep_allocated(new, old);
-        spec::normalise_cluster_ips(new, Some(old));
-        families::settle(new, Some(old), &self.ranges)?;
+        spec::preserve_allocated(new, old);
+        spec::normalize_cluster_ips(new, Some(old));
+        families::init_ip_families(new, Some(old), &self.ranges)?;
 
-        let had = addresses_of(old);
+        let old_addresses = addresses_of(old);
         let mut addresses = Vec::new();
         if has_cluster_ip(new) && !is_headless(new) {
-            let first_new = if has_cluster_ip(old) { had.len() } else { 0 };
+            let first_new = if has_cluster_ip(old) { old_addresses.len() } else { 0 };
             if is_headless(old) && has_cluster_ip(old) {
                 // A headless Service must stay headless. Validation reports that with its own message.
             } else {
                 addresses = self.allocate_addresses(new, first_new)?;
             }
         }
-        let has = addresses_of(new);
+        let new_addresses = addresses_of(new);
         // Validation rejects a change to an immutable address, so nothing is released.
-        let gone: Vec<String> = had.iter().skip(has.len()).cloned().collect();
+        let released: Vec<String> = old_addresses.iter().skip(new_addresses.len()).cloned().collect();
 
-        let before = ports::all_of(old);
+        let old_ports = ports::allocated_ports(old);
         let mut ports = Vec::new();
-        if wants_node_ports(new) || !node_ports(new).is_empty() {
-            ports = self.allocate_ports(new, &before)?;
+        if needs_node_ports(new) || !node_ports(new).is_empty() {
+            ports = self.allocate_ports(new, &old_ports)?;
         }
-        if wants_health_check(new) && !wants_health_check(old) {
+        if needs_health_check(new) && !needs_health_check(old) {
             ports.extend(self.allocate_health_check(new, &ports)?);
         }
-        let after = ports::all_of(new);
-        let unused: Vec<u16> = before.into_iter().filter(|port| !after.contains(port)).collect();
+        let new_ports = ports::allocated_ports(new);
+        let unused: Vec<u16> = old_ports.into_iter().filter(|port| !new_ports.contains(port)).collect();
         if dry_run {
             return Ok(Vec::new());
         }
         let mut linked_writes = self.linked_writes(new, &addresses, &ports);
-        linked_writes.extend(self.releases(&gone, &unused));
+        linked_writes.extend(self.releases(&released, &unused));
         Ok(linked_writes)
     }
 
     fn delete(&self, old: &Value) -> Vec<LinkedWrite> {
-        self.releases(&addresses_of(old), &ports::all_of(old))
+        self.releases(&addresses_of(old), &ports::allocated_ports(old))
     }
 }

@@ -10,7 +10,7 @@ use trireme_machinery::meta;
 use trireme_machinery::status::Status;
 
 use super::Allocator;
-use super::spec::{node_ports, wants_node_ports};
+use super::spec::{needs_node_ports, node_ports};
 
 const MAX_ATTEMPTS: usize = 64;
 
@@ -24,10 +24,10 @@ pub(crate) struct PortRange {
 impl PortRange {
     /// Parses `30000-32767`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a range of ports (as 30000-32767)");
-        let (first, last) = text.trim().split_once('-').ok_or_else(wrong)?;
-        let (first, last) = (first.parse().map_err(|_| wrong())?, last.parse().map_err(|_| wrong())?);
-        if first == 0 || first > last { Err(wrong()) } else { Ok(Self { first, last }) }
+        let invalid = || format!("{text:?} is not a port range (for example 30000-32767)");
+        let (first, last) = text.trim().split_once('-').ok_or_else(invalid)?;
+        let (first, last) = (first.parse().map_err(|_| invalid())?, last.parse().map_err(|_| invalid())?);
+        if first == 0 || first > last { Err(invalid()) } else { Ok(Self { first, last }) }
     }
 
     fn contains(self, port: u16) -> bool {
@@ -35,13 +35,13 @@ impl PortRange {
     }
 
     /// Picks a free port. The lower band is reserved for explicit requests as long as other ports are free.
-    pub(crate) fn pick(self, taken: impl Fn(u16) -> bool) -> Option<u16> {
+    pub(crate) fn pick(self, is_allocated: impl Fn(u16) -> bool) -> Option<u16> {
         let size = self.last - self.first + 1;
         let reserved = if size < 32 { 0 } else { (size / 32).clamp(16, 128) };
         let from = self.first + reserved;
-        let mut random = rand::rng();
-        let tried = (0..MAX_ATTEMPTS).map(|_| random.random_range(from..=self.last)).find(|port| !taken(*port));
-        tried.or_else(|| (from..=self.last).chain(self.first..from).find(|port| !taken(*port)))
+        let mut rng = rand::rng();
+        let candidate = (0..MAX_ATTEMPTS).map(|_| rng.random_range(from..=self.last)).find(|port| !is_allocated(*port));
+        candidate.or_else(|| (from..=self.last).chain(self.first..from).find(|port| !is_allocated(*port)))
     }
 }
 
@@ -54,7 +54,7 @@ impl fmt::Display for PortRange {
 /// The kind of a port reservation. It is not served, is stored next to the range that an upstream API server keeps, and
 /// is encoded like a ConfigMap. `None` if the registry has no ConfigMap kind.
 pub(crate) fn reservation_kind(registry: &Registry) -> Option<Arc<Kind>> {
-    let like = registry.by_resource("", "v1", "configmaps")?;
+    let template = registry.by_resource("", "v1", "configmaps")?;
     Some(Arc::new(Kind {
         kind: "RangeAllocation".into(),
         list_kind: "RangeAllocationList".into(),
@@ -66,7 +66,7 @@ pub(crate) fn reservation_kind(registry: &Registry) -> Option<Arc<Kind>> {
         verbs: Vec::new(),
         subresources: Vec::new(),
         storage: "ranges/nodeports".into(),
-        ..Kind::clone(&like)
+        ..Kind::clone(&template)
     }))
 }
 
@@ -83,7 +83,7 @@ pub(crate) fn reservation(port: u16, service: &Value) -> Value {
 
 /// Every node port that a Service holds, including the health check port.
 #[must_use]
-pub(crate) fn all_of(service: &Value) -> Vec<u16> {
+pub(crate) fn allocated_ports(service: &Value) -> Vec<u16> {
     let health = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
     let mut ports = node_ports(service);
     ports.extend(health.filter(|port| *port != 0));
@@ -101,54 +101,56 @@ impl Allocator {
         if self.port_in_use(port) { Err("provided port is already allocated".to_owned()) } else { Ok(()) }
     }
 
-    /// Fills in the node ports that `service` lacks, and returns the new ones. `held` are those it already had. Ports
-    /// with the same number (UDP and TCP 53) share a node port.
-    pub(super) fn allocate_ports(&self, service: &mut Value, held: &[u16]) -> Result<Vec<u16>, Status> {
-        let wanted = wants_node_ports(service);
-        let updating = !held.is_empty() || service["metadata"]["resourceVersion"].is_string();
+    /// Fills in the node ports that `service` lacks, and returns the new ones. `existing` are those it already had.
+    /// Ports with the same number (UDP and TCP 53) share a node port.
+    pub(super) fn allocate_ports(&self, service: &mut Value, existing: &[u16]) -> Result<Vec<u16>, Status> {
+        let needs_node_ports = needs_node_ports(service);
+        let updating = !existing.is_empty() || service["metadata"]["resourceVersion"].is_string();
         let count = service["spec"]["ports"].as_array().map_or(0, Vec::len);
-        let mut new: Vec<u16> = Vec::new();
+        let mut allocated: Vec<u16> = Vec::new();
         for index in 0..count {
             let entry = &service["spec"]["ports"][index];
             let number = entry["port"].as_i64();
-            let given = entry["nodePort"].as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0);
-            if given.is_none() && !wanted {
+            let requested =
+                entry["nodePort"].as_u64().and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0);
+            if requested.is_none() && !needs_node_ports {
                 continue;
             }
             // Another port with the same number may already have one, specified or just allocated.
-            let shared = (given.is_none() && !updating).then(|| shared_port(service, number)).flatten();
-            let port = match given.or(shared) {
+            let shared = (requested.is_none() && !updating).then(|| shared_port(service, number)).flatten();
+            let port = match requested.or(shared) {
                 Some(port) => {
-                    if !held.contains(&port) && !new.contains(&port) {
+                    if !existing.contains(&port) && !allocated.contains(&port) {
                         self.check_port(port).map_err(|reason| Self::invalid_port(service, index, port, &reason))?;
-                        new.push(port);
+                        allocated.push(port);
                     }
                     port
                 }
                 None => {
-                    let taken = |port| held.contains(&port) || new.contains(&port) || self.port_in_use(port);
-                    let port = self.ports.pick(taken);
+                    let is_allocated =
+                        |port| existing.contains(&port) || allocated.contains(&port) || self.port_in_use(port);
+                    let port = self.ports.pick(is_allocated);
                     let port = port.ok_or_else(|| Status::internal("failed to allocate a nodePort: range is full"))?;
-                    new.push(port);
+                    allocated.push(port);
                     port
                 }
             };
             service["spec"]["ports"][index]["nodePort"] = json!(port);
         }
-        Ok(new)
+        Ok(allocated)
     }
 
     /// Allocates the node port on which a load balancer checks the Service's health.
-    pub(super) fn allocate_health_check(&self, service: &mut Value, new: &[u16]) -> Result<Option<u16>, Status> {
-        let given = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
-        if let Some(port) = given.filter(|port| *port != 0) {
+    pub(super) fn allocate_health_check(&self, service: &mut Value, allocated: &[u16]) -> Result<Option<u16>, Status> {
+        let requested = service["spec"]["healthCheckNodePort"].as_u64().and_then(|port| u16::try_from(port).ok());
+        if let Some(port) = requested.filter(|port| *port != 0) {
             let failed = |reason| {
                 Status::internal(format!("failed to allocate requested HealthCheck NodePort {port}: {reason}"))
             };
             self.check_port(port).map_err(failed)?;
             return Ok(Some(port));
         }
-        let port = self.ports.pick(|port| new.contains(&port) || self.port_in_use(port));
+        let port = self.ports.pick(|port| allocated.contains(&port) || self.port_in_use(port));
         let port =
             port.ok_or_else(|| Status::internal("failed to allocate a HealthCheck NodePort 0: range is full"))?;
         service["spec"]["healthCheckNodePort"] = json!(port);

@@ -14,28 +14,28 @@ pub(crate) struct AddressRange {
     base: u128,
     /// The number of addresses after the network address.
     size: u128,
-    bits: u8,
+    prefix_len: u8,
     v4: bool,
 }
 
 impl AddressRange {
     /// Parses `10.96.0.0/16`.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a range of addresses (as 10.96.0.0/16)");
-        let (address, bits) = text.trim().split_once('/').ok_or_else(wrong)?;
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let bits: u8 = bits.parse().map_err(|_| wrong())?;
+        let invalid = || format!("{text:?} is not a CIDR range (for example 10.96.0.0/16)");
+        let (address, prefix_len) = text.trim().split_once('/').ok_or_else(invalid)?;
+        let address: IpAddr = address.parse().map_err(|_| invalid())?;
+        let prefix_len: u8 = prefix_len.parse().map_err(|_| invalid())?;
         let v4 = address.is_ipv4();
         let width: u8 = if v4 { 32 } else { 128 };
-        if bits > width - 2 {
+        if prefix_len > width - 2 {
             return Err(format!("{text:?} is too small"));
         }
-        let host_bits = u32::from(width - bits).min(112);
+        let host_bits = u32::from(width - prefix_len).min(112);
         let mask = (1u128 << host_bits) - 1;
         let number = to_number(address);
         let base = number & !mask;
         let last = mask - u128::from(v4);
-        Ok(Self { base, size: last, bits, v4 })
+        Ok(Self { base, size: last, prefix_len, v4 })
     }
 
     /// `IPv4` or `IPv6`.
@@ -63,25 +63,25 @@ impl AddressRange {
     }
 
     /// Picks a free address. The lower band is reserved for explicit requests as long as other addresses are free.
-    pub(crate) fn pick(&self, taken: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
+    pub(crate) fn pick(&self, is_allocated: impl Fn(IpAddr) -> bool) -> Option<IpAddr> {
         let reserved = (self.size / 16).clamp(16, 256).min(self.size);
-        let mut random = rand::rng();
+        let mut rng = rand::rng();
         if reserved < self.size {
             for _ in 0..MAX_ATTEMPTS {
-                let address = self.nth(random.random_range(reserved + 1..=self.size));
-                if !taken(address) {
+                let address = self.nth(rng.random_range(reserved + 1..=self.size));
+                if !is_allocated(address) {
                     return Some(address);
                 }
             }
         }
         let upper = reserved + 1..=self.size;
-        upper.chain(1..=reserved).map(|offset| self.nth(offset)).find(|address| !taken(*address))
+        upper.chain(1..=reserved).map(|offset| self.nth(offset)).find(|address| !is_allocated(*address))
     }
 }
 
 impl fmt::Display for AddressRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.nth(0), self.bits)
+        write!(f, "{}/{}", self.nth(0), self.prefix_len)
     }
 }
 
@@ -122,7 +122,7 @@ mod tests {
         let wide = AddressRange::parse("10.96.0.0/16").unwrap();
         for _ in 0..100 {
             let IpAddr::V4(address) = wide.pick(|_| false).unwrap() else { unreachable!() };
-            assert!(u32::from(address) & 0xffff > 256, "{address} is in the part for named addresses");
+            assert!(u32::from(address) & 0xffff > 256, "{address} is in the band reserved for explicit requests");
         }
     }
 

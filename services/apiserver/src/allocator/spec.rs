@@ -18,7 +18,7 @@ pub(super) fn is_headless(service: &Value) -> bool {
 }
 
 /// Whether each of its ports gets a node port.
-pub(super) fn wants_node_ports(service: &Value) -> bool {
+pub(super) fn needs_node_ports(service: &Value) -> bool {
     match text(service, "type") {
         "NodePort" => true,
         "LoadBalancer" => service["spec"]["allocateLoadBalancerNodePorts"].as_bool().unwrap_or(true),
@@ -31,7 +31,7 @@ fn may_have_node_ports(service: &Value) -> bool {
 }
 
 /// Whether it needs a health check node port.
-pub(super) fn wants_health_check(service: &Value) -> bool {
+pub(super) fn needs_health_check(service: &Value) -> bool {
     text(service, "type") == "LoadBalancer" && text(service, "externalTrafficPolicy") == "Local"
 }
 
@@ -63,7 +63,7 @@ pub(super) fn node_ports(service: &Value) -> Vec<u16> {
 }
 
 /// Reconciles `clusterIP` and `clusterIPs` for clients that know only one of them.
-pub(super) fn normalise_cluster_ips(service: &mut Value, old: Option<&Value>) {
+pub(super) fn normalize_cluster_ips(service: &mut Value, old: Option<&Value>) {
     let (ip, ips) = (text(service, "clusterIP").to_owned(), cluster_ips(service));
     let Some(old) = old else {
         if !ip.is_empty() && ips.is_empty() {
@@ -88,7 +88,7 @@ pub(super) fn normalise_cluster_ips(service: &mut Value, old: Option<&Value>) {
 }
 
 /// Copies from `old` the allocated values that `new` omits.
-pub(super) fn keep_allocated(new: &mut Value, old: &Value) {
+pub(super) fn preserve_allocated(new: &mut Value, old: &Value) {
     if has_cluster_ip(new) && has_cluster_ip(old) {
         if text(new, "clusterIP").is_empty() && !text(old, "clusterIP").is_empty() {
             new["spec"]["clusterIP"] = old["spec"]["clusterIP"].clone();
@@ -97,20 +97,20 @@ pub(super) fn keep_allocated(new: &mut Value, old: &Value) {
             new["spec"]["clusterIPs"] = old["spec"]["clusterIPs"].clone();
         }
     }
-    if wants_node_ports(new) && wants_node_ports(old) {
-        keep_node_ports(new, old);
+    if needs_node_ports(new) && needs_node_ports(old) {
+        preserve_node_ports(new, old);
     }
-    if wants_health_check(new)
-        && wants_health_check(old)
+    if needs_health_check(new)
+        && needs_health_check(old)
         && new["spec"]["healthCheckNodePort"].as_u64().unwrap_or(0) == 0
     {
         new["spec"]["healthCheckNodePort"] = old["spec"]["healthCheckNodePort"].clone();
     }
 }
 
-fn keep_node_ports(new: &mut Value, old: &Value) {
-    let has = node_ports(new);
-    let used: Vec<u16> = node_ports(old).into_iter().filter(|port| has.contains(port)).collect();
+fn preserve_node_ports(new: &mut Value, old: &Value) {
+    let new_ports = node_ports(new);
+    let used: Vec<u16> = node_ports(old).into_iter().filter(|port| new_ports.contains(port)).collect();
     let old_ports: Vec<Value> = old["spec"]["ports"].as_array().cloned().unwrap_or_default();
     let ports = new.pointer_mut("/spec/ports").and_then(Value::as_array_mut);
     for port in ports.into_iter().flatten() {
@@ -118,12 +118,12 @@ fn keep_node_ports(new: &mut Value, old: &Value) {
             continue;
         }
         let name = port["name"].as_str().unwrap_or_default();
-        let same = old_ports.iter().rfind(|old| old["name"].as_str().unwrap_or_default() == name);
-        let before = same.and_then(|old| old["nodePort"].as_u64()).filter(|port| *port != 0);
-        if let Some(before) = before
-            && !used.iter().any(|port| u64::from(*port) == before)
+        let old_port = old_ports.iter().rfind(|old| old["name"].as_str().unwrap_or_default() == name);
+        let old_node_port = old_port.and_then(|old| old["nodePort"].as_u64()).filter(|port| *port != 0);
+        if let Some(old_node_port) = old_node_port
+            && !used.iter().any(|port| u64::from(*port) == old_node_port)
         {
-            port["nodePort"] = json!(before);
+            port["nodePort"] = json!(old_node_port);
         }
     }
 }
@@ -135,11 +135,11 @@ mod tests {
     #[test]
     fn cluster_ip_and_cluster_ips_fill_each_other() {
         let mut service = json!({"spec": {"clusterIP": "10.0.0.1"}});
-        normalise_cluster_ips(&mut service, None);
+        normalize_cluster_ips(&mut service, None);
         assert_eq!(cluster_ips(&service), ["10.0.0.1"]);
         let old = service.clone();
         let mut cleared = json!({"spec": {"clusterIP": "", "clusterIPs": ["10.0.0.1"]}});
-        normalise_cluster_ips(&mut cleared, Some(&old));
+        normalize_cluster_ips(&mut cleared, Some(&old));
         assert!(cluster_ips(&cleared).is_empty());
     }
 
@@ -149,7 +149,7 @@ mod tests {
             "ports": [{"name": "a", "port": 80, "nodePort": 30001}]}});
         let mut new =
             json!({"spec": {"type": "NodePort", "ports": [{"name": "a", "port": 81}, {"name": "b", "port": 82}]}});
-        keep_allocated(&mut new, &old);
+        preserve_allocated(&mut new, &old);
         assert_eq!(new["spec"]["clusterIP"], "10.0.0.1");
         assert_eq!(new["spec"]["ports"][0]["nodePort"], 30001);
         assert!(new["spec"]["ports"][1]["nodePort"].is_null());

@@ -9,7 +9,7 @@ pub(crate) enum Anonymous {
     /// All anonymous requests are accepted.
     AllPaths,
     /// Only requests for these paths.
-    At(Vec<String>),
+    Paths(Vec<String>),
 }
 
 impl Anonymous {
@@ -19,7 +19,7 @@ impl Anonymous {
         match self {
             Self::Disabled => false,
             Self::AllPaths => true,
-            Self::At(paths) => paths.iter().any(|known| known == path),
+            Self::Paths(paths) => paths.iter().any(|allowed| allowed == path),
         }
     }
 }

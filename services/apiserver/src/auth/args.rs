@@ -13,7 +13,7 @@ impl TokenArgs {
         let Some(path) = &self.authentication_config else {
             return Ok(Settings { jwt: self.issuer()?.into_iter().collect(), ..Settings::default() });
         };
-        if self.names_issuer() {
+        if self.has_oidc_flags() {
             let reason = "authentication-config file and oidc-* flags are mutually exclusive";
             return Err(Error::Flag(reason.to_owned()));
         }
@@ -29,12 +29,12 @@ impl TokenArgs {
         if let Some(unknown) = self.oidc_signing_algs.iter().find(|name| !ALGORITHMS.contains(&name.as_str())) {
             return Err(Error::Flag(format!("oidc: unsupported signing alg: {}", quote(unknown))));
         }
-        let given = !self.oidc_signing_algs.is_empty();
-        Ok(if given { self.oidc_signing_algs.clone() } else { vec!["RS256".to_owned()] })
+        let is_set = !self.oidc_signing_algs.is_empty();
+        Ok(if is_set { self.oidc_signing_algs.clone() } else { vec!["RS256".to_owned()] })
     }
 
-    fn names_issuer(&self) -> bool {
-        let texts = [
+    fn has_oidc_flags(&self) -> bool {
+        let flags = [
             &self.oidc_issuer_url,
             &self.oidc_client_id,
             &self.oidc_username_claim,
@@ -42,16 +42,16 @@ impl TokenArgs {
             &self.oidc_groups_claim,
             &self.oidc_groups_prefix,
         ];
-        texts.into_iter().any(Option::is_some)
+        flags.into_iter().any(Option::is_some)
             || self.oidc_ca_file.is_some()
             || !self.oidc_signing_algs.is_empty()
             || !self.oidc_required_claim.is_empty()
     }
 
     fn issuer(&self) -> Result<Option<Jwt>, Error> {
-        let given = |flag: &Option<String>| flag.clone().filter(|text| !text.is_empty());
-        let (Some(url), Some(client)) = (given(&self.oidc_issuer_url), given(&self.oidc_client_id)) else {
-            if !self.names_issuer() {
+        let non_empty = |flag: &Option<String>| flag.clone().filter(|text| !text.is_empty());
+        let (Some(url), Some(client)) = (non_empty(&self.oidc_issuer_url), non_empty(&self.oidc_client_id)) else {
+            if !self.has_oidc_flags() {
                 return Ok(None);
             }
             let reason = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
@@ -64,7 +64,7 @@ impl TokenArgs {
             "-" => String::new(),
             prefix => prefix.to_owned(),
         };
-        let groups = given(&self.oidc_groups_claim).map(|claim| {
+        let groups = non_empty(&self.oidc_groups_claim).map(|claim| {
             let prefix = self.oidc_groups_prefix.clone().unwrap_or_default();
             Mapping { claim, prefix: Some(prefix), ..Mapping::default() }
         });
@@ -74,7 +74,7 @@ impl TokenArgs {
         };
         Ok(Some(Jwt {
             issuer: Issuer { url, audiences: vec![client], certificate_authority, ..Issuer::default() },
-            claim_validation_rules: self.required()?,
+            claim_validation_rules: self.required_claims()?,
             claim_mappings: Mappings {
                 username: Mapping { claim, prefix: Some(prefix), ..Mapping::default() },
                 groups: groups.unwrap_or_default(),
@@ -84,7 +84,7 @@ impl TokenArgs {
         }))
     }
 
-    fn required(&self) -> Result<Vec<ClaimRule>, Error> {
+    fn required_claims(&self) -> Result<Vec<ClaimRule>, Error> {
         let mut rules: Vec<ClaimRule> = Vec::new();
         for pair in &self.oidc_required_claim {
             let (claim, value) = pair.split_once('=').ok_or_else(|| {

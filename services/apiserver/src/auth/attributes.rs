@@ -29,7 +29,7 @@ pub(crate) struct Selectors {
 impl Requirement {
     /// The requirements of a field selector.
     #[must_use]
-    pub(crate) fn of_fields(selector: &fields::Selector) -> Vec<Self> {
+    pub(crate) fn from_field_selector(selector: &fields::Selector) -> Vec<Self> {
         let requirement = |term: &fields::Requirement| Self {
             key: term.field.clone(),
             operator: if term.operator == fields::Operator::Equals { "In" } else { "NotIn" },
@@ -40,7 +40,7 @@ impl Requirement {
 
     /// The requirements of a label selector that access reviews can express.
     #[must_use]
-    pub(crate) fn of_labels(selector: &labels::Selector) -> Vec<Self> {
+    pub(crate) fn from_label_selector(selector: &labels::Selector) -> Vec<Self> {
         use labels::Operator;
         let requirement = |term: &labels::Requirement| {
             let operator = match term.operator {
@@ -61,9 +61,11 @@ impl Requirement {
 impl Selectors {
     /// Parses both selectors from their query string form.
     #[must_use]
-    pub(crate) fn parse(of_fields: &str, of_labels: &str) -> Self {
-        let fields = fields::Selector::parse(of_fields).map(|selector| Requirement::of_fields(&selector));
-        let labels = labels::Selector::parse(of_labels).map(|selector| Requirement::of_labels(&selector));
+    pub(crate) fn parse(field_selector: &str, label_selector: &str) -> Self {
+        let fields =
+            fields::Selector::parse(field_selector).map(|selector| Requirement::from_field_selector(&selector));
+        let labels =
+            labels::Selector::parse(label_selector).map(|selector| Requirement::from_label_selector(&selector));
         Self { fields: fields.unwrap_or_default(), labels: labels.unwrap_or_default() }
     }
 }
@@ -98,7 +100,7 @@ pub(crate) struct Attributes<'a> {
 impl<'a> Attributes<'a> {
     /// The attributes of a request.
     #[must_use]
-    pub(crate) fn of(info: &'a RequestInfo) -> Self {
+    pub(crate) fn from_request(info: &'a RequestInfo) -> Self {
         Self {
             verb: &info.verb,
             is_resource: info.is_resource,
@@ -135,7 +137,7 @@ impl<'a> Attributes<'a> {
 
     /// Narrows the attributes to these selectors.
     #[must_use]
-    pub(crate) fn selecting(mut self, selectors: &'a Selectors) -> Self {
+    pub(crate) fn with_selectors(mut self, selectors: &'a Selectors) -> Self {
         self.field_selector = &selectors.fields;
         self.label_selector = &selectors.labels;
         self

@@ -12,7 +12,7 @@ use super::front_proxy::FrontProxy;
 use super::remote::CachedAuthenticator;
 use super::token_file::TokenFile;
 use super::websocket;
-use crate::contract::credentials::INVALID;
+use crate::contract::credentials::INVALID_TOKEN;
 use crate::contract::user::{ANONYMOUS, AUTHENTICATED, UNAUTHENTICATED};
 use crate::contract::{Authenticated, Credentials, UserInfo};
 use crate::tokens::ServiceAccountTokens;
@@ -33,7 +33,7 @@ pub(crate) struct Authenticator {
     /// Bootstrap tokens, if enabled.
     pub(crate) bootstrap: Option<Arc<BootstrapTokens>>,
     /// Further token authenticators, in the order in which they are tried.
-    pub(crate) others: Vec<Arc<CachedAuthenticator>>,
+    pub(crate) external: Vec<Arc<CachedAuthenticator>>,
     /// Which callers without credentials are `system:anonymous`.
     pub(crate) anonymous: Anonymous,
 }
@@ -41,8 +41,9 @@ pub(crate) struct Authenticator {
 impl Authenticator {
     /// Whether the header with this lower-case name must be included in a request's [`Credentials`].
     #[must_use]
-    pub(crate) fn reads(&self, header: &str) -> bool {
-        header.starts_with("impersonate-") || self.front_proxy.as_ref().is_some_and(|proxy| proxy.headers.reads(header))
+    pub(crate) fn uses_header(&self, header: &str) -> bool {
+        header.starts_with("impersonate-")
+            || self.front_proxy.as_ref().is_some_and(|proxy| proxy.headers.is_identity_header(header))
     }
 
     /// Authenticates a request for this path. Invalid credentials get a 401 without details; the details are logged.
@@ -50,34 +51,34 @@ impl Authenticator {
         if let Some(proxy) = &self.front_proxy
             && let Some(user) = proxy.authenticate(&credentials.certificates, &credentials.headers)
         {
-            return Ok(authenticated(user));
+            return Ok(add_authenticated_group(user));
         }
-        let mut rejected = None;
-        if let Some(authority) = &self.certificates
+        let mut failure = None;
+        if let Some(ca) = &self.certificates
             && !credentials.certificates.is_empty()
         {
-            match authority.authenticate(&credentials.certificates) {
+            match ca.authenticate(&credentials.certificates) {
                 // A user with an empty name is treated as no credential.
                 Ok(user) if user.name.is_empty() => {}
-                Ok(user) => return Ok(authenticated(user)),
-                Err(reason) => rejected = Some(reason),
+                Ok(user) => return Ok(add_authenticated_group(user)),
+                Err(reason) => failure = Some(reason),
             }
         }
         if let Some(token) = credentials.bearer() {
             match self.token(token, &[]).await {
-                Ok(proven) => return Ok(authenticated(proven.user)),
-                Err(reason) => rejected = Some(reason),
+                Ok(authn) => return Ok(add_authenticated_group(authn.user)),
+                Err(reason) => failure = Some(reason),
             }
         }
         match websocket::token(&credentials.protocols) {
             Ok(None) => {}
             Ok(Some(token)) => match self.token(&token, &[]).await {
-                Ok(proven) => return Ok(authenticated(proven.user)),
-                Err(reason) => rejected = Some(reason),
+                Ok(authn) => return Ok(add_authenticated_group(authn.user)),
+                Err(reason) => failure = Some(reason),
             },
-            Err(reason) => rejected = Some(reason.to_owned()),
+            Err(reason) => failure = Some(reason.to_owned()),
         }
-        match rejected {
+        match failure {
             None if self.anonymous.allows(path) => Ok(UserInfo::anonymous()),
             None => Err(Status::unauthorized("Unauthorized")),
             Some(reason) => {
@@ -89,42 +90,43 @@ impl Authenticator {
 
     /// The user of a bearer token for these audiences (none means the API server's own).
     pub(crate) async fn token(&self, token: &str, audiences: &[String]) -> Result<Authenticated, String> {
-        let of_secret = || self.bootstrap.as_ref()?.user(token);
-        if let Some(user) = self.tokens.user(token).or_else(of_secret) {
-            return agnostic(user, audiences, &self.audiences);
+        let bootstrap_user = || self.bootstrap.as_ref()?.user(token);
+        if let Some(user) = self.tokens.user(token).or_else(bootstrap_user) {
+            return audience_agnostic(user, audiences, &self.audiences);
         }
-        let mut rejections = Vec::new();
+        let mut errors = Vec::new();
         if let Some(tokens) = &self.service_accounts {
             match tokens.authenticate(token, audiences) {
-                Ok(proven) => return Ok(proven),
+                Ok(authn) => return Ok(authn),
                 // The token is not this authenticator's, but another may accept it.
-                Err(reason) if reason == INVALID => {}
-                Err(reason) => rejections.push(reason),
+                Err(reason) if reason == INVALID_TOKEN => {}
+                Err(reason) => errors.push(reason),
             }
         }
-        let wanted = if audiences.is_empty() { &self.audiences } else { audiences };
-        for other in &self.others {
-            match other.authenticate(token, wanted).await {
-                Ok(Some(proven)) => return Ok(proven),
+        let requested = if audiences.is_empty() { &self.audiences } else { audiences };
+        for other in &self.external {
+            match other.authenticate(token, requested).await {
+                Ok(Some(authn)) => return Ok(authn),
                 Ok(None) => {}
-                Err(reason) => rejections.push(reason),
+                Err(reason) => errors.push(reason),
             }
         }
-        Err(if rejections.is_empty() { INVALID.to_owned() } else { field::aggregate(&rejections) })
+        Err(if errors.is_empty() { INVALID_TOKEN.to_owned() } else { field::aggregate(&errors) })
     }
 }
 
 /// Handles an audience-agnostic credential, which is valid only for the API server's own audiences.
-fn agnostic(user: UserInfo, wanted: &[String], own: &[String]) -> Result<Authenticated, String> {
-    if wanted.is_empty() {
-        return Ok(Authenticated { user, audiences: own.to_vec() });
+fn audience_agnostic(user: UserInfo, requested: &[String], api_audiences: &[String]) -> Result<Authenticated, String> {
+    if requested.is_empty() {
+        return Ok(Authenticated { user, audiences: api_audiences.to_vec() });
     }
-    let audiences: Vec<String> = wanted.iter().filter(|audience| own.contains(audience)).cloned().collect();
-    if audiences.is_empty() { Err(INVALID.into()) } else { Ok(Authenticated { user, audiences }) }
+    let audiences: Vec<String> =
+        requested.iter().filter(|audience| api_audiences.contains(audience)).cloned().collect();
+    if audiences.is_empty() { Err(INVALID_TOKEN.into()) } else { Ok(Authenticated { user, audiences }) }
 }
 
 /// Adds the group of all authenticated users, unless another server marked the user as unauthenticated.
-pub(super) fn authenticated(mut user: UserInfo) -> UserInfo {
+pub(super) fn add_authenticated_group(mut user: UserInfo) -> UserInfo {
     if user.name != ANONYMOUS && !user.in_group(UNAUTHENTICATED) {
         user.ensure_group(AUTHENTICATED);
     }
@@ -135,7 +137,7 @@ pub(super) fn authenticated(mut user: UserInfo) -> UserInfo {
 mod tests {
     use super::*;
 
-    fn with(authorization: &str) -> Credentials {
+    fn credentials_with(authorization: &str) -> Credentials {
         Credentials { authorization: Some(authorization.to_owned()), ..Credentials::default() }
     }
 
@@ -143,9 +145,12 @@ mod tests {
     async fn only_absent_credentials_are_anonymous() {
         let mut authenticator = Authenticator { anonymous: Anonymous::AllPaths, ..Authenticator::default() };
         assert_eq!(authenticator.authenticate(&Credentials::default(), "/").await.unwrap(), UserInfo::anonymous());
-        assert_eq!(authenticator.authenticate(&with("Basic YTpi"), "/").await.unwrap(), UserInfo::anonymous());
-        assert_eq!(authenticator.authenticate(&with("Bearer nope"), "/").await.unwrap_err().code(), 401);
-        authenticator.anonymous = Anonymous::At(vec!["/livez".to_owned()]);
+        assert_eq!(
+            authenticator.authenticate(&credentials_with("Basic YTpi"), "/").await.unwrap(),
+            UserInfo::anonymous()
+        );
+        assert_eq!(authenticator.authenticate(&credentials_with("Bearer nope"), "/").await.unwrap_err().code(), 401);
+        authenticator.anonymous = Anonymous::Paths(vec!["/livez".to_owned()]);
         assert!(authenticator.authenticate(&Credentials::default(), "/livez").await.is_ok());
         assert_eq!(authenticator.authenticate(&Credentials::default(), "/api").await.unwrap_err().code(), 401);
     }
@@ -154,18 +159,18 @@ mod tests {
     async fn reads_token_from_websocket_protocols() {
         let tokens = Arc::new(TokenFile::parse("token,admin,1").unwrap());
         let authenticator = Authenticator { tokens, anonymous: Anonymous::AllPaths, ..Authenticator::default() };
-        let offering = |encoded: &str| {
+        let with_protocol = |encoded: &str| {
             let protocols = vec![format!("v5.channel.k8s.io, base64url.bearer.authorization.k8s.io.{encoded}")];
             Credentials { protocols, ..Credentials::default() }
         };
-        assert_eq!(authenticator.authenticate(&offering("dG9rZW4"), "/").await.unwrap().name, "admin");
-        assert_eq!(authenticator.authenticate(&offering("bm9wZQ"), "/").await.unwrap_err().code(), 401);
+        assert_eq!(authenticator.authenticate(&with_protocol("dG9rZW4"), "/").await.unwrap().name, "admin");
+        assert_eq!(authenticator.authenticate(&with_protocol("bm9wZQ"), "/").await.unwrap_err().code(), 401);
     }
 
     /// As upstream's `AuthenticatedGroupAdder`.
     #[test]
     fn proxied_unauthenticated_user_stays_unauthenticated() {
-        let groups = |groups: &[&str]| authenticated(UserInfo::new("a", groups)).groups;
+        let groups = |groups: &[&str]| add_authenticated_group(UserInfo::new("a", groups)).groups;
         assert_eq!(groups(&["g"]), ["g", AUTHENTICATED]);
         assert_eq!(groups(&[UNAUTHENTICATED]), [UNAUTHENTICATED]);
     }
@@ -177,13 +182,16 @@ mod tests {
         params.distinguished_name = rcgen::DistinguishedName::new();
         params.distinguished_name.push(rcgen::DnType::OrganizationName, "ops");
         let certificate = params.self_signed(&key).unwrap().der().clone();
-        let authority = CertificateAuthority::new(std::slice::from_ref(&certificate)).unwrap();
+        let ca = CertificateAuthority::new(std::slice::from_ref(&certificate)).unwrap();
         let authenticator =
-            Authenticator { certificates: Some(authority), anonymous: Anonymous::AllPaths, ..Authenticator::default() };
-        let rendered = |certificate| Credentials { certificates: vec![certificate], ..Credentials::default() };
-        assert_eq!(authenticator.authenticate(&rendered(certificate), "/").await.unwrap(), UserInfo::anonymous());
+            Authenticator { certificates: Some(ca), anonymous: Anonymous::AllPaths, ..Authenticator::default() };
+        let with_certificate = |certificate| Credentials { certificates: vec![certificate], ..Credentials::default() };
+        assert_eq!(
+            authenticator.authenticate(&with_certificate(certificate), "/").await.unwrap(),
+            UserInfo::anonymous()
+        );
         let untrusted = rcgen::generate_simple_self_signed(["a".to_owned()]).unwrap().cert.der().clone();
-        assert_eq!(authenticator.authenticate(&rendered(untrusted), "/").await.unwrap_err().code(), 401);
+        assert_eq!(authenticator.authenticate(&with_certificate(untrusted), "/").await.unwrap_err().code(), 401);
     }
 
     #[tokio::test]
@@ -191,20 +199,20 @@ mod tests {
         let tokens = Arc::new(TokenFile::parse("t,admin,1").unwrap());
         let audiences = vec!["https://kubernetes.default.svc".to_owned(), "api".to_owned()];
         let authenticator = Authenticator { tokens, audiences: audiences.clone(), ..Authenticator::default() };
-        let request = async |wanted: &[&str]| {
-            let wanted: Vec<String> = wanted.iter().map(|audience| (*audience).to_owned()).collect();
-            authenticator.token("t", &wanted).await.map(|proven| proven.audiences)
+        let request = async |requested: &[&str]| {
+            let requested: Vec<String> = requested.iter().map(|audience| (*audience).to_owned()).collect();
+            authenticator.token("t", &requested).await.map(|authn| authn.audiences)
         };
         assert_eq!(request(&[]).await.unwrap(), audiences);
         assert_eq!(request(&["vault", "api"]).await.unwrap(), ["api"]);
         assert_eq!(request(&["vault"]).await.unwrap_err(), "invalid bearer token");
-        assert!(authenticator.authenticate(&with("Bearer t"), "/").await.is_ok());
+        assert!(authenticator.authenticate(&credentials_with("Bearer t"), "/").await.is_ok());
     }
 
     #[test]
-    fn credentials_show_no_secrets() {
+    fn debug_output_omits_secrets() {
         let headers = vec![("X-Remote-User".to_owned(), "hidden-too".to_owned())];
-        let rendered = format!("{:?}", Credentials { headers, ..with("Bearer hidden") });
+        let rendered = format!("{:?}", Credentials { headers, ..credentials_with("Bearer hidden") });
         assert!(!rendered.contains("hidden"), "{rendered}");
     }
 }

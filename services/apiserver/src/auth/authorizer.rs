@@ -1,8 +1,9 @@
 //! The chain of authorizers, and the message of a denial.
 //!
 //! Most authorizers decide synchronously from the cache. A webhook cannot, and some callers cannot wait, such as a CEL
-//! expression in mid-evaluation. They use a [`Decider`], which records the webhook calls that are needed. [`Decider::settle`]
-//! makes those calls and repeats the caller's work with the results, so that work must have no side effects.
+//! expression in mid-evaluation. They use a [`Decider`], which records the webhook calls that are needed.
+//! [`Decider::resolve`] makes those calls and repeats the caller's work with the results, so that work must have no
+//! side effects.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 
 use super::attributes::{Attributes, Decision, Verdict};
-use super::escalation::everything;
+use super::escalation::full_authority_rules;
 use super::node::NodeAuthorizer;
 use super::rbac::{PolicyRule, Rbac};
 use super::webhook::{ReviewRequest, Webhook};
@@ -24,8 +25,8 @@ use crate::contract::{Context, UserInfo};
 use crate::lookup_cache::Digest;
 
 /// An authorizer.
-pub(crate) enum Member {
-    /// Allows everything (for tests and drills).
+pub(crate) enum Mode {
+    /// Allows everything (for tests).
     AlwaysAllow,
     /// Allows nothing that no other authorizer allows.
     AlwaysDeny,
@@ -38,18 +39,18 @@ pub(crate) enum Member {
 }
 
 /// An authorizer in the chain.
-pub(crate) struct Link {
+pub(crate) struct NamedAuthorizer {
     /// Its name in the chain.
     pub(crate) name: String,
     /// The authorizer.
-    pub(crate) member: Member,
+    pub(crate) mode: Mode,
 }
 
 /// Authorizes every request. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
     /// The authorizers consulted, in order, after the privileged group check.
-    chain: Arc<ArcSwap<Vec<Link>>>,
+    chain: Arc<ArcSwap<Vec<NamedAuthorizer>>>,
     rbac: Arc<Rbac>,
 }
 
@@ -57,7 +58,7 @@ pub(crate) struct Authorizer {
 /// decisions.
 #[derive(Clone)]
 pub(crate) struct Decider {
-    chain: Arc<Vec<Link>>,
+    chain: Arc<Vec<NamedAuthorizer>>,
     rbac: Arc<Rbac>,
     /// `None` if there are no webhooks.
     decisions: Option<Arc<Mutex<WebhookDecisions>>>,
@@ -68,7 +69,7 @@ pub(crate) struct Decider {
 struct WebhookDecisions {
     fetched: Vec<(Arc<Webhook>, Digest, Decision)>,
     /// The webhook call that is needed before the operation can complete.
-    open: Option<(Arc<Webhook>, ReviewRequest)>,
+    pending: Option<(Arc<Webhook>, ReviewRequest)>,
 }
 
 /// A user's permissions in a namespace, as far as the authorizers can list them.
@@ -87,12 +88,12 @@ pub(crate) struct Rules {
 impl Authorizer {
     /// Creates an authorizer from a chain.
     #[must_use]
-    pub(crate) fn new(chain: Vec<Link>, rbac: Arc<Rbac>) -> Self {
+    pub(crate) fn new(chain: Vec<NamedAuthorizer>, rbac: Arc<Rbac>) -> Self {
         Self { chain: Arc::new(ArcSwap::from_pointee(chain)), rbac }
     }
 
     /// Replaces the chain.
-    pub(crate) fn replace(&self, chain: Vec<Link>) {
+    pub(crate) fn replace(&self, chain: Vec<NamedAuthorizer>) {
         self.chain.store(Arc::new(chain));
     }
 
@@ -100,7 +101,7 @@ impl Authorizer {
     #[must_use]
     pub(crate) fn decider(&self) -> Decider {
         let chain = self.chain.load_full();
-        let has_webhooks = chain.iter().any(|link| matches!(link.member, Member::Webhook(_)));
+        let has_webhooks = chain.iter().any(|entry| matches!(entry.mode, Mode::Webhook(_)));
         Decider { chain, rbac: self.rbac.clone(), decisions: has_webhooks.then(Arc::default) }
     }
 
@@ -108,7 +109,7 @@ impl Authorizer {
     /// allowed.
     pub(crate) async fn authorize(&self, context: &Context, attributes: &Attributes<'_>) -> Decision {
         let decider = self.decider();
-        decider.settle(context.deadline, || decider.authorize(&context.user, attributes)).await
+        decider.resolve(context.deadline, || decider.authorize(&context.user, attributes)).await
     }
 
     /// Like [`Self::authorize`], but returns the error for the caller unless the request is allowed.
@@ -121,21 +122,21 @@ impl Authorizer {
     #[must_use]
     pub(crate) fn rules_for(&self, user: &UserInfo, namespace: &str) -> Rules {
         let mut resolved = Rules::default();
-        for link in self.chain.load().iter() {
-            let unsupported = match &link.member {
-                Member::AlwaysAllow => {
-                    resolved.rules.extend(everything());
+        for entry in self.chain.load().iter() {
+            let unsupported = match &entry.mode {
+                Mode::AlwaysAllow => {
+                    resolved.rules.extend(full_authority_rules());
                     continue;
                 }
-                Member::Rbac(rbac) => {
+                Mode::Rbac(rbac) => {
                     let (rules, errors) = rbac.rules_for(user, namespace);
                     resolved.rules.extend(rules);
                     resolved.errors.extend(errors);
                     continue;
                 }
-                Member::Node(_) if user.node_name().is_some() => "node",
-                Member::Node(_) | Member::AlwaysDeny => continue,
-                Member::Webhook(_) => "webhook",
+                Mode::Node(_) if user.node_name().is_some() => "node",
+                Mode::Node(_) | Mode::AlwaysDeny => continue,
+                Mode::Webhook(_) => "webhook",
             };
             resolved.incomplete = true;
             resolved.errors.push(format!("{unsupported} authorizer does not support user rule resolution"));
@@ -153,20 +154,20 @@ impl Decider {
         &self.rbac
     }
 
-    /// Authorizes `user`. While a webhook call is pending, nothing is allowed: see [`Self::settle`].
+    /// Authorizes `user`. While a webhook call is pending, nothing is allowed: see [`Self::resolve`].
     #[must_use]
     pub(crate) fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         if user.is_privileged() {
             return Decision::allow("");
         }
         let (mut reasons, mut errors) = (Vec::new(), Vec::new());
-        for Link { name, member } in self.chain.iter() {
-            let decision = match member {
-                Member::AlwaysAllow => Decision::allow(""),
-                Member::AlwaysDeny => Decision::no_opinion("Everything is forbidden."),
-                Member::Node(node) => node.authorize(user, attributes),
-                Member::Rbac(rbac) => rbac.authorize(user, attributes),
-                Member::Webhook(webhook) => self.decision_of(webhook, user, attributes),
+        for NamedAuthorizer { name, mode } in self.chain.iter() {
+            let decision = match mode {
+                Mode::AlwaysAllow => Decision::allow(""),
+                Mode::AlwaysDeny => Decision::no_opinion("Everything is forbidden."),
+                Mode::Node(node) => node.authorize(user, attributes),
+                Mode::Rbac(rbac) => rbac.authorize(user, attributes),
+                Mode::Webhook(webhook) => self.decision_of(webhook, user, attributes),
             };
             if decision.verdict != Verdict::NoOpinion {
                 return decision;
@@ -181,12 +182,12 @@ impl Decider {
     }
 
     /// Repeats `work`, which uses this decider or a clone of it, until no webhook call is pending.
-    pub(crate) async fn settle<T>(&self, deadline: Instant, mut work: impl FnMut() -> T) -> T {
+    pub(crate) async fn resolve<T>(&self, deadline: Instant, mut work: impl FnMut() -> T) -> T {
         loop {
             let (webhook, request) = {
                 let outcome = work();
-                match self.open() {
-                    Some(open) => open,
+                match self.take_pending() {
+                    Some(pending) => pending,
                     None => return outcome,
                 }
             };
@@ -198,8 +199,8 @@ impl Decider {
         }
     }
 
-    fn open(&self) -> Option<(Arc<Webhook>, ReviewRequest)> {
-        self.decisions.as_ref()?.lock().open.take()
+    fn take_pending(&self) -> Option<(Arc<Webhook>, ReviewRequest)> {
+        self.decisions.as_ref()?.lock().pending.take()
     }
 
     /// The webhook's decision, or a denial until it has been called.
@@ -210,8 +211,9 @@ impl Decider {
         };
         let Some(decisions) = &self.decisions else { return Decision::deny("") };
         let mut decisions = decisions.lock();
-        let known = decisions.fetched.iter().find(|(by, key, _)| Arc::ptr_eq(by, webhook) && *key == request.key);
-        if let Some((_, _, decision)) = known {
+        let fetched =
+            decisions.fetched.iter().find(|(source, key, _)| Arc::ptr_eq(source, webhook) && *key == request.key);
+        if let Some((_, _, decision)) = fetched {
             return decision.clone();
         }
         if let Some(decision) = webhook.cached(&request) {
@@ -219,14 +221,14 @@ impl Decider {
             return decision;
         }
         // Make one call at a time, because its result may make later ones unnecessary.
-        decisions.open.get_or_insert_with(|| (webhook.clone(), request));
+        decisions.pending.get_or_insert_with(|| (webhook.clone(), request));
         Decision::deny("")
     }
 }
 
 impl fmt::Debug for Decider {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Judge").finish_non_exhaustive()
+        f.debug_struct("Decider").finish_non_exhaustive()
     }
 }
 

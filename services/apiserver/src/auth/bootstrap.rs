@@ -12,10 +12,10 @@ use trireme_machinery::{meta, time};
 use crate::contract::{Reader, UserInfo};
 
 const NAMESPACE: &str = "kube-system";
-const TYPE: &str = "bootstrap.kubernetes.io/token";
+const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
 /// The prefixes of the Secret and user names, and the group of all bootstrap tokens.
-const SECRET: &str = "bootstrap-token-";
-const USER: &str = "system:bootstrap:";
+const SECRET_PREFIX: &str = "bootstrap-token-";
+const USER_PREFIX: &str = "system:bootstrap:";
 const GROUP: &str = "system:bootstrappers";
 /// The lengths of a token's ID and secret.
 const LENGTHS: [usize; 2] = [6, 16];
@@ -39,15 +39,16 @@ impl BootstrapTokens {
     /// The user of a currently valid token.
     #[must_use]
     pub(crate) fn user(&self, token: &str) -> Option<UserInfo> {
-        let (id, secret) = token.split_once('.').filter(|(id, secret)| is_half(id, 0) && is_half(secret, 1))?;
-        let stored = self.reader.get(&self.secrets, NAMESPACE, &format!("{SECRET}{id}"))?.value();
+        let (id, secret) =
+            token.split_once('.').filter(|(id, secret)| is_valid_part(id, 0) && is_valid_part(secret, 1))?;
+        let stored = self.reader.get(&self.secrets, NAMESPACE, &format!("{SECRET_PREFIX}{id}"))?.value();
         let data = |key: &str| {
             let value = STANDARD.decode(stored["data"][key].as_str().unwrap_or_default()).unwrap_or_default();
             String::from_utf8(value).unwrap_or_default()
         };
         // Compare digests, so that timing reveals nothing about the secret.
         let matches = Sha256::digest(data("token-secret")) == Sha256::digest(secret) && data("token-id") == id;
-        let is_usable = stored["type"] == TYPE && !meta::is_deleting(&stored);
+        let is_usable = stored["type"] == SECRET_TYPE && !meta::is_deleting(&stored);
         if !matches
             || !is_usable
             || data("usage-bootstrap-authentication") != "true"
@@ -57,17 +58,17 @@ impl BootstrapTokens {
         }
         let extra = data("auth-extra-groups");
         let mut groups: Vec<&str> = extra.split(',').filter(|_| !extra.is_empty()).collect();
-        if !groups.iter().all(|group| is_group(group)) {
+        if !groups.iter().all(|group| is_valid_group(group)) {
             return None;
         }
         groups.push(GROUP);
         groups.sort_unstable();
         groups.dedup();
-        Some(UserInfo::new(format!("{USER}{id}"), &groups))
+        Some(UserInfo::new(format!("{USER_PREFIX}{id}"), &groups))
     }
 }
 
-fn is_half(text: &str, index: usize) -> bool {
+fn is_valid_part(text: &str, index: usize) -> bool {
     text.len() == LENGTHS[index] && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit())
 }
 
@@ -77,12 +78,12 @@ fn has_expired(expiration: &str) -> bool {
 }
 
 /// Whether the name is valid for a token's extra group.
-fn is_group(name: &str) -> bool {
+fn is_valid_group(name: &str) -> bool {
     let Some(rest) = name.strip_prefix(GROUP).and_then(|rest| rest.strip_prefix(':')) else { return false };
-    let is_letter = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    let is_alphanumeric = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     rest.len() <= MAX_GROUP_LENGTH
-        && rest.bytes().next_back().is_some_and(is_letter)
-        && rest.bytes().all(|byte| is_letter(byte) || matches!(byte, b':' | b'-'))
+        && rest.bytes().next_back().is_some_and(is_alphanumeric)
+        && rest.bytes().all(|byte| is_alphanumeric(byte) || matches!(byte, b':' | b'-'))
 }
 
 #[cfg(test)]
@@ -105,18 +106,18 @@ mod tests {
             .values_mut()
             .for_each(|value| *value = json!(STANDARD.encode(value.as_str().unwrap())));
         let secret = json!({
-            "apiVersion": "v1", "kind": "Secret", "type": TYPE, "data": data,
+            "apiVersion": "v1", "kind": "Secret", "type": SECRET_TYPE, "data": data,
             "metadata": {"namespace": NAMESPACE, "name": "bootstrap-token-abcdef"},
         });
-        BootstrapTokens::new(Objects::of([secret]), Registry::builtin()).unwrap().user(token)
+        BootstrapTokens::new(Objects::new([secret]), Registry::builtin()).unwrap().user(token)
     }
 
     #[test]
     fn token_maps_to_the_user_of_its_secret() {
-        let known = user(&json!({}), "abcdef.0123456789abcdef").unwrap();
-        assert_eq!(known, UserInfo::new("system:bootstrap:abcdef", &[GROUP, "system:bootstrappers:nodes"]));
-        let plain = user(&json!({"auth-extra-groups": "", "expiration": ""}), "abcdef.0123456789abcdef").unwrap();
-        assert_eq!(plain.groups, [GROUP]);
+        let found = user(&json!({}), "abcdef.0123456789abcdef").unwrap();
+        assert_eq!(found, UserInfo::new("system:bootstrap:abcdef", &[GROUP, "system:bootstrappers:nodes"]));
+        let minimal = user(&json!({"auth-extra-groups": "", "expiration": ""}), "abcdef.0123456789abcdef").unwrap();
+        assert_eq!(minimal.groups, [GROUP]);
     }
 
     #[test]

@@ -26,7 +26,7 @@ use crate::contract::Reader;
 use crate::error::Error;
 use crate::tokens::ServiceAccountTokens;
 use crate::tokens::flags::{audiences, verifying_keys};
-use crate::webhooks::{Clients, Remote};
+use crate::webhooks::{Clients, RemoteWebhook};
 
 /// How long the result for an issuer's token is cached.
 const CACHE_TTL: Duration = Duration::from_secs(10);
@@ -52,7 +52,8 @@ pub(crate) fn build(
 ) -> Result<Parts, Error> {
     let rules = policy::node_rules();
     let node = Arc::new(NodeAuthorizer::new(reader.clone(), registry, rules));
-    let rbac = Rbac::new(reader.clone(), registry).ok_or_else(|| Error::Kind("roles or of their bindings".into()))?;
+    let rbac =
+        Rbac::new(reader.clone(), registry).ok_or_else(|| Error::MissingKind("roles or role bindings".into()))?;
     let dependencies = Dependencies { node, rbac: Arc::new(rbac), clients: clients.clone() };
     let authorizer = chain::build(&config.authorization, dependencies, tasks)?;
 
@@ -64,7 +65,7 @@ pub(crate) fn build(
     }
     if let Some(path) = &config.requestheader_client_ca_file {
         authenticator.front_proxy = Some(Arc::new(FrontProxy {
-            authority: CertificateAuthority::from_file(path)?,
+            ca: CertificateAuthority::from_file(path)?,
             allowed_names: config.requestheader_allowed_names.clone(),
             headers: IdentityHeaders {
                 username: config.requestheader_username_headers.clone(),
@@ -87,8 +88,8 @@ pub(crate) fn build(
     if config.enable_bootstrap_token_auth {
         authenticator.bootstrap = BootstrapTokens::new(reader.clone(), registry).map(Arc::new);
     }
-    authenticator.others.extend(issuers(config, settings, tasks, server)?);
-    authenticator.others.extend(webhook(config, clients)?);
+    authenticator.external.extend(issuers(config, settings, tasks, server)?);
+    authenticator.external.extend(webhook(config, clients)?);
     Ok(Parts { authenticator, authorizer })
 }
 
@@ -120,13 +121,13 @@ fn issuers(
     if settings.jwt.is_empty() && file.is_none() {
         return Ok(None);
     }
-    let own = ServerSettings {
+    let server_settings = ServerSettings {
         issuers: config.service_account_issuer.clone(),
         audiences: audiences(config),
         algorithms: config.tokens.algorithms()?,
         server: server.to_owned(),
     };
-    let (issuers, reloader) = oidc::trust(settings, file.as_deref(), own).map_err(|reason| match file {
+    let (issuers, reloader) = oidc::init(settings, file.as_deref(), server_settings).map_err(|reason| match file {
         Some(path) => {
             Error::File { path: path.clone(), reason: format!("invalid authentication configuration: {reason}") }
         }
@@ -141,10 +142,10 @@ fn webhook(config: &Config, clients: &Clients) -> Result<Option<Arc<CachedAuthen
     let args = &config.tokens;
     let Some(path) = &args.authentication_token_webhook_config_file else { return Ok(None) };
     let webhook = TokenWebhook {
-        remote: Remote::load(clients, path).map_err(Error::Flag)?,
+        remote: RemoteWebhook::load(clients, path).map_err(Error::Flag)?,
         version: args.authentication_token_webhook_version.clone(),
         audiences: audiences(config),
-        pause: Duration::from_millis(500),
+        initial_backoff: Duration::from_millis(500),
     };
     let ttl = args.authentication_token_webhook_cache_ttl;
     Ok(Some(Arc::new(CachedAuthenticator::new(Arc::new(webhook), ttl, ttl))))
@@ -159,11 +160,14 @@ mod tests {
     /// As upstream's `BuiltInAuthenticationOptions.ApplyAuthorization`.
     #[test]
     fn always_allow_disables_anonymous_access() {
-        let of = |flags: &[&str]| {
+        let anonymous_for = |flags: &[&str]| {
             let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
             anonymous(&config, &Settings::default()).unwrap()
         };
-        assert_eq!(of(&["--authorization-mode=RBAC"]), Anonymous::AllPaths);
-        assert_eq!(of(&["--authorization-mode=RBAC,AlwaysAllow", "--anonymous-auth=true"]), Anonymous::Disabled);
+        assert_eq!(anonymous_for(&["--authorization-mode=RBAC"]), Anonymous::AllPaths);
+        assert_eq!(
+            anonymous_for(&["--authorization-mode=RBAC,AlwaysAllow", "--anonymous-auth=true"]),
+            Anonymous::Disabled
+        );
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! The TLS layer only requests a certificate and checks possession of its key
 //! ([`ClientAuth::Request`](trireme_service::tls::ClientAuth::Request)). The chain is verified here, so an untrusted or
-//! expired certificate gets a 401 Status instead of a TLS alert. Signatures are verified once and the validity period on
-//! every request.
+//! expired certificate gets a 401 Status instead of a TLS alert. Signatures are verified once and the validity period
+//! on every request.
 
 use std::ops::RangeInclusive;
 use std::path::Path;
@@ -53,13 +53,13 @@ impl CertificateAuthority {
     /// Trusts the CA certificates of a PEM file for client certificates.
     pub(crate) fn from_file(path: &Path) -> Result<Self, Error> {
         let file = path.to_owned();
-        let make = move || {
+        let load = move || {
             let text = std::fs::read(&file).map_err(|source| Error::Read { path: file.clone(), source })?;
-            let bad = |reason: String| Error::Content { path: file.clone(), reason };
+            let invalid = |reason: String| Error::Content { path: file.clone(), reason };
             let roots: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-            ChainVerifier::new(&roots.map_err(|error| bad(format!("{error:?}")))?).map_err(bad)
+            ChainVerifier::new(&roots.map_err(|error| invalid(format!("{error:?}")))?).map_err(invalid)
         };
-        Ok(Self { chain_verifier: Reloading::new(vec![path.to_owned()], make)? })
+        Ok(Self { chain_verifier: Reloading::new(vec![path.to_owned()], load)? })
     }
 
     /// Trusts a fixed set of CAs.
@@ -85,9 +85,9 @@ impl CertificateAuthority {
         let leaf = chain.first().ok_or("no certificate")?;
         let user = user_of(leaf)?;
         // A chain whose expiry cannot be read is verified every time.
-        if let Some(end) = end(chain) {
-            let valid = now..=end.min(chain_verifier.next_expiry(now));
-            chain_verifier.verified.keep(digest, VerifiedChain { user: user.clone(), valid });
+        if let Some(expiry) = earliest_expiry(chain) {
+            let valid = now..=expiry.min(chain_verifier.next_expiry(now));
+            chain_verifier.verified.put_without_ttl(digest, VerifiedChain { user: user.clone(), valid });
         }
         Ok(user)
     }
@@ -95,25 +95,26 @@ impl CertificateAuthority {
 
 impl ChainVerifier {
     fn new(roots: &[CertificateDer<'static>]) -> Result<Self, String> {
-        let end = |root: &CertificateDer<'_>| Peer::from_certificate(root).map_or(i64::MAX, |peer| peer.not_after);
-        let roots: Vec<_> = roots.iter().map(|root| (root.clone(), end(root))).collect();
+        let expiry_of =
+            |root: &CertificateDer<'_>| Peer::from_certificate(root).map_or(i64::MAX, |peer| peer.not_after);
+        let roots: Vec<_> = roots.iter().map(|root| (root.clone(), expiry_of(root))).collect();
         let verifier = verifier(roots.iter().map(|(root, _)| root))?;
         Ok(Self { roots, verifier, verified: LookupCache::new(MAX_CACHED) })
     }
 
     /// The next expiry of a CA.
     fn next_expiry(&self, now: i64) -> i64 {
-        self.roots.iter().map(|(_, end)| *end).filter(|end| now <= *end).min().unwrap_or(i64::MAX)
+        self.roots.iter().map(|(_, expiry)| *expiry).filter(|expiry| now <= *expiry).min().unwrap_or(i64::MAX)
     }
 
     /// Checks that the chain leads to a CA, is valid at that time and is meant for clients.
     fn verify_at(&self, chain: &[CertificateDer<'_>], now: i64) -> Result<(), String> {
         let [leaf, intermediates @ ..] = chain else { return Err("no certificate".into()) };
         // The verifier does not check whether a CA has expired.
-        let verifier = if self.roots.iter().all(|(_, end)| now <= *end) {
+        let verifier = if self.roots.iter().all(|(_, expiry)| now <= *expiry) {
             self.verifier.clone()
         } else {
-            verifier(self.roots.iter().filter(|(_, end)| now <= *end).map(|(root, _)| root))?
+            verifier(self.roots.iter().filter(|(_, expiry)| now <= *expiry).map(|(root, _)| root))?
         };
         let now = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now).unwrap_or_default()));
         verifier.verify_client_cert(leaf, intermediates, now).map(|_| ()).map_err(|e| e.to_string())
@@ -145,9 +146,9 @@ fn digest(chain: &[CertificateDer<'_>]) -> [u8; 32] {
 }
 
 /// The earliest expiry in a chain.
-fn end(chain: &[CertificateDer<'_>]) -> Option<i64> {
-    let ends = chain.iter().map(|certificate| Some(Peer::from_certificate(certificate).ok()?.not_after));
-    ends.collect::<Option<Vec<i64>>>()?.into_iter().min()
+fn earliest_expiry(chain: &[CertificateDer<'_>]) -> Option<i64> {
+    let expiries = chain.iter().map(|certificate| Some(Peer::from_certificate(certificate).ok()?.not_after));
+    expiries.collect::<Option<Vec<i64>>>()?.into_iter().min()
 }
 
 /// The identity in a certificate's subject. This does not verify the certificate.
@@ -195,24 +196,24 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
         let user = user_of(&certificate).unwrap();
         assert_eq!((user.name.as_str(), user.groups.as_slice()), ("admin", &["ops".to_owned()][..]));
         assert_eq!(user.name, Peer::from_certificate(&certificate).unwrap().common_name);
-        let mut nameless = certificate.to_vec();
+        let mut without_cn = certificate.to_vec();
         // Turn CN (2.5.4.3) into C (2.5.4.6), which leaves no name.
-        while let Some(at) = nameless.windows(3).position(|window| window == [0x55, 4, 3]) {
-            nameless[at + 2] = 6;
+        while let Some(at) = without_cn.windows(3).position(|window| window == [0x55, 4, 3]) {
+            without_cn[at + 2] = 6;
         }
-        assert_eq!(user_of(&CertificateDer::from(nameless)).unwrap().name, "");
+        assert_eq!(user_of(&CertificateDer::from(without_cn)).unwrap().name, "");
     }
 
     /// 1 January 2030, when [`alice`]'s certificate expires.
-    const END: i64 = 1_893_456_000;
+    const EXPIRY: i64 = 1_893_456_000;
 
     /// A CA, and a certificate for alice signed by it.
-    fn signed() -> (rcgen::Certificate, CertificateDer<'static>) {
-        signed_until(4000)
+    fn ca_and_leaf() -> (rcgen::Certificate, CertificateDer<'static>) {
+        ca_and_leaf_until(4000)
     }
 
     /// The same, with a CA that expires at the start of `year`.
-    fn signed_until(year: i32) -> (rcgen::Certificate, CertificateDer<'static>) {
+    fn ca_and_leaf_until(year: i32) -> (rcgen::Certificate, CertificateDer<'static>) {
         let mut root = CertificateParams::default();
         root.not_after = date_time_ymd(year, 1, 1);
         root.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -227,7 +228,7 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
     }
 
     fn alice() -> (CertificateAuthority, CertificateDer<'static>) {
-        let (root, alice) = signed();
+        let (root, alice) = ca_and_leaf();
         (CertificateAuthority::new(&[root.der().clone()]).unwrap(), alice)
     }
 
@@ -235,47 +236,47 @@ MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSQAwRgIhALkghvIht0fMY/L1
     async fn reloads_the_ca_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("ca.crt");
-        let ((old, before), (new, after)) = (signed(), signed());
+        let ((old, old_leaf), (new, new_leaf)) = (ca_and_leaf(), ca_and_leaf());
         std::fs::write(&file, old.pem()).unwrap();
-        let authority = CertificateAuthority::from_file(&file).unwrap();
+        let ca = CertificateAuthority::from_file(&file).unwrap();
         let is_trusted =
-            |leaf: &CertificateDer<'static>| authority.authenticate_at(slice::from_ref(leaf), END - 10).is_ok();
-        assert!(is_trusted(&before) && !is_trusted(&after));
+            |leaf: &CertificateDer<'static>| ca.authenticate_at(slice::from_ref(leaf), EXPIRY - 10).is_ok();
+        assert!(is_trusted(&old_leaf) && !is_trusted(&new_leaf));
         std::fs::write(&file, new.pem()).unwrap();
-        poll::holds("the new CA", || is_trusted(&after)).await.unwrap();
-        assert!(!is_trusted(&before), "it was remembered");
+        poll::holds("the new CA", || is_trusted(&new_leaf)).await.unwrap();
+        assert!(!is_trusted(&old_leaf), "a chain from the old CA is still cached");
     }
 
     #[test]
     fn cached_certificate_expires() {
-        let (authority, alice) = alice();
+        let (ca, alice) = alice();
         let chain = [alice];
-        for time in [END - 10, END - 5, END] {
-            assert_eq!(authority.authenticate_at(&chain, time).unwrap().name, "alice");
+        for time in [EXPIRY - 10, EXPIRY - 5, EXPIRY] {
+            assert_eq!(ca.authenticate_at(&chain, time).unwrap().name, "alice");
         }
-        assert_eq!(authority.chain_verifier.get().verified.count(), 1);
-        assert!(authority.authenticate_at(&chain, END + 1).is_err());
+        assert_eq!(ca.chain_verifier.get().verified.count(), 1);
+        assert!(ca.authenticate_at(&chain, EXPIRY + 1).is_err());
     }
 
     /// As Go's `Certificate.Verify`, which checks the whole chain.
     #[test]
     fn cached_chain_expires_with_its_ca() {
         const YEAR: i64 = 365 * 24 * 60 * 60;
-        let (root, alice) = signed_until(2029);
-        let (authority, chain) = (CertificateAuthority::new(&[root.der().clone()]).unwrap(), [alice]);
-        assert!(authority.authenticate_at(&chain, END - YEAR).is_ok());
-        assert!(authority.authenticate_at(&chain, END - YEAR + 1).is_err());
+        let (root, alice) = ca_and_leaf_until(2029);
+        let (ca, chain) = (CertificateAuthority::new(&[root.der().clone()]).unwrap(), [alice]);
+        assert!(ca.authenticate_at(&chain, EXPIRY - YEAR).is_ok());
+        assert!(ca.authenticate_at(&chain, EXPIRY - YEAR + 1).is_err());
     }
 
     #[test]
     fn cached_chain_does_not_validate_other_certificates() {
-        let (authority, certificate) = alice();
-        assert!(authority.authenticate_at(slice::from_ref(&certificate), END - 10).is_ok());
+        let (ca, certificate) = alice();
+        assert!(ca.authenticate_at(slice::from_ref(&certificate), EXPIRY - 10).is_ok());
         // The last byte belongs to the signature.
         let mut changed = certificate.to_vec();
         *changed.last_mut().unwrap() ^= 1;
-        assert!(authority.authenticate_at(&[CertificateDer::from(changed)], END - 10).is_err());
+        assert!(ca.authenticate_at(&[CertificateDer::from(changed)], EXPIRY - 10).is_err());
         let (other, _) = alice();
-        assert!(other.authenticate_at(&[certificate], END - 10).is_err());
+        assert!(other.authenticate_at(&[certificate], EXPIRY - 10).is_err());
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use trireme_service::tasks::{OnPanic, Tasks};
 
-use super::authorizer::{Authorizer, Link, Member};
+use super::authorizer::{Authorizer, Mode, NamedAuthorizer};
 use super::configuration::{Configuration, Entry, WEBHOOK};
 use super::node::NodeAuthorizer;
 use super::rbac::Rbac;
@@ -44,7 +44,7 @@ struct Reloader {
 /// Builds the chain that the flags or the file specify.
 pub(crate) fn build(args: &AuthorizationArgs, dependencies: Dependencies, tasks: &Tasks) -> Result<Authorizer, Error> {
     let Some(path) = &args.authorization_config else {
-        let configuration = Configuration::of_flags(args).map_err(Error::Flag)?;
+        let configuration = Configuration::from_flags(args).map_err(Error::Flag)?;
         let chain = dependencies.chain(&configuration).map_err(Error::Flag)?;
         return Ok(Authorizer::new(chain, dependencies.rbac));
     };
@@ -57,17 +57,17 @@ pub(crate) fn build(args: &AuthorizationArgs, dependencies: Dependencies, tasks:
 // === impl Dependencies ===
 
 impl Dependencies {
-    fn chain(&self, configuration: &Configuration) -> Result<Vec<Link>, String> {
-        let link = |entry: &Entry| -> Result<Link, String> {
+    fn chain(&self, configuration: &Configuration) -> Result<Vec<NamedAuthorizer>, String> {
+        let link = |entry: &Entry| -> Result<NamedAuthorizer, String> {
             let member = match (entry.kind.as_str(), &entry.webhook) {
-                ("AlwaysAllow", _) => Member::AlwaysAllow,
-                ("AlwaysDeny", _) => Member::AlwaysDeny,
-                ("Node", _) => Member::Node(self.node.clone()),
-                ("RBAC", _) => Member::Rbac(self.rbac.clone()),
-                (WEBHOOK, Some(hook)) => Member::Webhook(Arc::new(Webhook::new(&entry.name, hook, &self.clients)?)),
+                ("AlwaysAllow", _) => Mode::AlwaysAllow,
+                ("AlwaysDeny", _) => Mode::AlwaysDeny,
+                ("Node", _) => Mode::Node(self.node.clone()),
+                ("RBAC", _) => Mode::Rbac(self.rbac.clone()),
+                (WEBHOOK, Some(hook)) => Mode::Webhook(Arc::new(Webhook::new(&entry.name, hook, &self.clients)?)),
                 (other, _) => return Err(format!("unknown authorization mode {other} specified")),
             };
-            Ok(Link { name: entry.name.clone(), member })
+            Ok(NamedAuthorizer { name: entry.name.clone(), mode: member })
         };
         configuration.authorizers.iter().map(link).collect()
     }
@@ -78,8 +78,9 @@ impl Dependencies {
 impl Reloader {
     fn new(path: PathBuf, dependencies: Dependencies) -> Result<Self, Error> {
         let text = std::fs::read(&path).map_err(|source| Error::Read { path: path.clone(), source })?;
-        let read = Configuration::read(&text).and_then(|read| dependencies.chain(&read).map(|chain| (read, chain)));
-        let (configuration, chain) = read.map_err(|reason| Error::File { path: path.clone(), reason })?;
+        let parsed =
+            Configuration::read(&text).and_then(|parsed| dependencies.chain(&parsed).map(|chain| (parsed, chain)));
+        let (configuration, chain) = parsed.map_err(|reason| Error::File { path: path.clone(), reason })?;
         let types = configuration.authorizers.iter().map(|entry| entry.kind.clone());
         let types = types.filter(|kind| kind != WEBHOOK).collect();
         let authorizer = Authorizer::new(chain, dependencies.rbac.clone());
@@ -100,7 +101,7 @@ impl Reloader {
             return;
         }
         let outcome = match &text {
-            Ok(text) => self.take(text),
+            Ok(text) => self.apply(text),
             Err(reason) => Err(reason.clone()),
         };
         self.text = text;
@@ -119,15 +120,17 @@ impl Reloader {
             .increment(1);
     }
 
-    fn take(&mut self, text: &[u8]) -> Result<(), String> {
+    fn apply(&mut self, text: &[u8]) -> Result<(), String> {
         let configuration = Configuration::read(text)?;
-        let has = |kind: &str| configuration.authorizers.iter().any(|entry| entry.kind == kind);
-        let missing: Vec<&str> = self.types.iter().map(String::as_str).filter(|kind| !has(kind)).collect();
+        let has_type = |kind: &str| configuration.authorizers.iter().any(|entry| entry.kind == kind);
+        let missing: Vec<&str> = self.types.iter().map(String::as_str).filter(|kind| !has_type(kind)).collect();
         if !missing.is_empty() {
             return Err(format!("missing required types: [{}]", missing.join(" ")));
         }
-        let late = ["Node", "RBAC"].into_iter().find(|kind| has(kind) && !self.types.iter().any(|known| known == kind));
-        if let Some(kind) = late {
+        let added = ["Node", "RBAC"]
+            .into_iter()
+            .find(|kind| has_type(kind) && !self.types.iter().any(|initial| initial == kind));
+        if let Some(kind) = added {
             return Err(format!(
                 "authorizer type {kind} is not allowed if it was not enabled at initial server startup"
             ));
@@ -161,7 +164,7 @@ mod tests {
     /// Based on upstream's `reloadableAuthorizerResolver`: an invalid file changes nothing.
     #[test]
     fn reloads_the_chain_from_its_file() {
-        let (reader, registry): (Arc<dyn Reader>, _) = (Objects::of(Vec::new()), Registry::builtin());
+        let (reader, registry): (Arc<dyn Reader>, _) = (Objects::new(Vec::new()), Registry::builtin());
         let dependencies = Dependencies {
             node: Arc::new(NodeAuthorizer::new(reader.clone(), registry, policy::node_rules())),
             rbac: Arc::new(Rbac::new(reader.clone(), registry).unwrap()),
@@ -172,14 +175,15 @@ mod tests {
         let mut reloader = Reloader::new(path.path().to_owned(), dependencies).unwrap();
         let authorizer = reloader.authorizer.clone();
         let get = Attributes::resource("get", "", "pods");
-        let may = || authorizer.decider().authorize(&UserInfo::new("alice", &[]), &get).allowed();
-        assert!(!may());
+        let is_allowed = || authorizer.decider().authorize(&UserInfo::new("alice", &[]), &get).allowed();
+        assert!(!is_allowed());
         reloader.reload(Ok(file(&["RBAC", "AlwaysAllow"])));
-        assert!(may());
-        for wrong in [Ok(file(&["AlwaysDeny"])), Ok(file(&["Node", "RBAC"])), Ok(b"{".to_vec()), Err("gone".to_owned())]
+        assert!(is_allowed());
+        for invalid in
+            [Ok(file(&["AlwaysDeny"])), Ok(file(&["Node", "RBAC"])), Ok(b"{".to_vec()), Err("gone".to_owned())]
         {
-            reloader.reload(wrong);
-            assert!(may());
+            reloader.reload(invalid);
+            assert!(is_allowed());
         }
         reloader.reload(Ok(file(&["RBAC", "AlwaysDeny"])));
         let decision = authorizer.decider().authorize(&UserInfo::new("alice", &[]), &get);

@@ -11,7 +11,7 @@ use trireme_machinery::{duration, field};
 
 use crate::config::AuthorizationArgs;
 use crate::contract::user::quoted_list;
-use crate::document::strict;
+use crate::document::parse_strict;
 
 /// Newest first.
 const VERSIONS: [&str; 3] =
@@ -40,13 +40,13 @@ pub(crate) struct Entry {
     /// The authorizer's name.
     pub(crate) name: String,
     /// The webhook settings, if it is a webhook.
-    pub(crate) webhook: Option<Hook>,
+    pub(crate) webhook: Option<WebhookConfiguration>,
 }
 
 /// How a webhook is called and how its responses are cached.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
-pub(crate) struct Hook {
+pub(crate) struct WebhookConfiguration {
     /// The cache TTL for authorized responses.
     #[serde(rename = "authorizedTTL")]
     pub(crate) authorized_ttl: Nanoseconds,
@@ -99,9 +99,9 @@ pub(crate) struct Nanoseconds(i64);
 impl Configuration {
     /// Parses a configuration file.
     pub(crate) fn read(text: &[u8]) -> Result<Self, String> {
-        let mut read: Self = strict(text, "AuthorizationConfiguration", &VERSIONS)?;
-        for hook in read.authorizers.iter_mut().filter_map(|entry| entry.webhook.as_mut()) {
-            let default = Hook::default();
+        let mut configuration: Self = parse_strict(text, "AuthorizationConfiguration", &VERSIONS)?;
+        for hook in configuration.authorizers.iter_mut().filter_map(|entry| entry.webhook.as_mut()) {
+            let default = WebhookConfiguration::default();
             for (ttl, default) in [
                 (&mut hook.authorized_ttl, default.authorized_ttl),
                 (&mut hook.unauthorized_ttl, default.unauthorized_ttl),
@@ -111,12 +111,12 @@ impl Configuration {
                 }
             }
         }
-        let errors = check::all(&read);
+        let errors = check::validate(&configuration);
         if !errors.is_empty() {
             return Err(field::aggregate(&errors));
         }
         let misnamed = |entry: &&Entry| entry.kind != WEBHOOK && entry.name != entry.kind.to_lowercase();
-        let misnamed: Vec<String> = read
+        let misnamed: Vec<String> = configuration
             .authorizers
             .iter()
             .filter(misnamed)
@@ -124,11 +124,11 @@ impl Configuration {
                 format!("expected name {} for authorizer {kind} instead of {name}", kind.to_lowercase())
             })
             .collect();
-        if misnamed.is_empty() { Ok(read) } else { Err(field::aggregate(&misnamed)) }
+        if misnamed.is_empty() { Ok(configuration) } else { Err(field::aggregate(&misnamed)) }
     }
 
     /// Builds the configuration from the legacy flags. The error messages are upstream's.
-    pub(crate) fn of_flags(args: &AuthorizationArgs) -> Result<Self, String> {
+    pub(crate) fn from_flags(args: &AuthorizationArgs) -> Result<Self, String> {
         let modes = &args.authorization_mode;
         if let Some(unknown) = modes.iter().find(|mode| !TYPES.contains(&mode.as_str())) {
             return Err(format!("authorization-mode {unknown:?} is not a valid mode"));
@@ -136,8 +136,8 @@ impl Configuration {
         if modes.iter().enumerate().any(|(index, mode)| modes[..index].contains(mode)) {
             return Err(format!("authorization-mode {} has mode specified more than once", quoted_list(modes)));
         }
-        let requests = modes.iter().any(|mode| mode == WEBHOOK);
-        match (&args.authorization_webhook_config_file, requests) {
+        let has_webhook = modes.iter().any(|mode| mode == WEBHOOK);
+        match (&args.authorization_webhook_config_file, has_webhook) {
             (None, true) => {
                 return Err("authorization-mode Webhook's authorization config file not passed".to_owned());
             }
@@ -147,16 +147,20 @@ impl Configuration {
             _ => {}
         }
         let entry = |mode: &String| match mode.as_str() {
-            WEBHOOK => Entry { kind: mode.clone(), name: "default".to_owned(), webhook: Some(Hook::of_flags(args)) },
+            WEBHOOK => Entry {
+                kind: mode.clone(),
+                name: "default".to_owned(),
+                webhook: Some(WebhookConfiguration::from_flags(args)),
+            },
             _ => Entry { kind: mode.clone(), name: mode.to_lowercase(), webhook: None },
         };
         Ok(Self { authorizers: modes.iter().map(entry).collect() })
     }
 }
 
-// === impl Hook ===
+// === impl WebhookConfiguration ===
 
-impl Default for Hook {
+impl Default for WebhookConfiguration {
     fn default() -> Self {
         Self {
             authorized_ttl: Nanoseconds(300 * SECOND),
@@ -173,15 +177,15 @@ impl Default for Hook {
     }
 }
 
-impl Hook {
-    fn of_flags(args: &AuthorizationArgs) -> Self {
-        let (yes, no) =
+impl WebhookConfiguration {
+    fn from_flags(args: &AuthorizationArgs) -> Self {
+        let (authorized_ttl, unauthorized_ttl) =
             (args.authorization_webhook_cache_authorized_ttl, args.authorization_webhook_cache_unauthorized_ttl);
         Self {
-            authorized_ttl: yes.into(),
-            cache_authorized_requests: !yes.is_zero(),
-            unauthorized_ttl: no.into(),
-            cache_unauthorized_requests: !no.is_zero(),
+            authorized_ttl: authorized_ttl.into(),
+            cache_authorized_requests: !authorized_ttl.is_zero(),
+            unauthorized_ttl: unauthorized_ttl.into(),
+            cache_unauthorized_requests: !unauthorized_ttl.is_zero(),
             timeout: Nanoseconds(30 * SECOND),
             subject_access_review_version: args.authorization_webhook_version.clone(),
             failure_policy: "NoOpinion".to_owned(),
@@ -205,14 +209,14 @@ impl Hook {
 impl Nanoseconds {
     /// Converts to a `Duration`. Negative values become zero.
     #[must_use]
-    pub(crate) fn time(self) -> Duration {
+    pub(crate) fn to_duration(self) -> Duration {
         Duration::from_nanos(u64::try_from(self.0).unwrap_or(0))
     }
 }
 
 impl From<Duration> for Nanoseconds {
-    fn from(time: Duration) -> Self {
-        Self(i64::try_from(time.as_nanos()).unwrap_or(i64::MAX))
+    fn from(value: Duration) -> Self {
+        Self(i64::try_from(value.as_nanos()).unwrap_or(i64::MAX))
     }
 }
 

@@ -1,8 +1,8 @@
 //! The additional permissions that writes to ResourceClaims require.
 //!
-//! Admin access requires a label on the namespace. Changing an allocation requires `resourceclaims/binding`, and changing a
-//! device's status requires `resourceclaims/driver` for its driver. As upstream (`pkg/registry/resource/utils.go`),
-//! violations are validation errors and the checks cannot be disabled.
+//! Admin access requires a label on the namespace. Changing an allocation requires `resourceclaims/binding`, and
+//! changing a device's status requires `resourceclaims/driver` for its driver. As upstream
+//! (`pkg/registry/resource/utils.go`), violations are validation errors and the checks cannot be disabled.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -37,59 +37,61 @@ impl Guard<'_> {
     pub(crate) async fn errors(&self, kind: &Kind, subresource: &str, new: &Value, old: Option<&Value>) -> ErrorList {
         // Boxed, because these are rare and would otherwise enlarge every write's future.
         match (&*kind.group, &*kind.plural, subresource, old) {
-            (GROUP, "resourceclaims", "", None) => Box::pin(self.requests(new, &new["spec"])).await,
-            (GROUP, "resourceclaimtemplates", "", None) => Box::pin(self.requests(new, &new["spec"]["spec"])).await,
-            (GROUP, "resourceclaims", "status", Some(old)) => Box::pin(self.status(new, &old["status"])).await,
+            (GROUP, "resourceclaims", "", None) => Box::pin(self.check_requests(new, &new["spec"])).await,
+            (GROUP, "resourceclaimtemplates", "", None) => {
+                Box::pin(self.check_requests(new, &new["spec"]["spec"])).await
+            }
+            (GROUP, "resourceclaims", "status", Some(old)) => Box::pin(self.check_status(new, &old["status"])).await,
             _ => ErrorList::new(),
         }
     }
 
-    async fn requests(&self, object: &Value, spec: &Value) -> ErrorList {
+    async fn check_requests(&self, object: &Value, spec: &Value) -> ErrorList {
         let admin = items(&spec["devices"]["requests"]).position(|request| request["exactly"]["adminAccess"] == true);
         let Some(index) = admin else { return ErrorList::new() };
-        let at = Path::new("spec").child("devices").child("requests").index(index).child("adminAccess");
-        self.admin_access(object, &at).await.into_iter().collect()
+        let path = Path::new("spec").child("devices").child("requests").index(index).child("adminAccess");
+        self.check_admin_access(object, &path).await.into_iter().collect()
     }
 
-    async fn status(&self, claim: &Value, old: &Value) -> ErrorList {
+    async fn check_status(&self, claim: &Value, old: &Value) -> ErrorList {
         let new = &claim["status"];
         let allocation = Path::new("status").child("allocation");
         let mut errors = ErrorList::new();
         if let (Some(index), None) = (admin_result(new), admin_result(old)) {
-            let at = allocation.child("devices").child("results").index(index).child("adminAccess");
-            errors.extend(self.admin_access(claim, &at).await);
+            let path = allocation.child("devices").child("results").index(index).child("adminAccess");
+            errors.extend(self.check_admin_access(claim, &path).await);
         }
         if new["allocation"] != old["allocation"] || new["reservedFor"] != old["reservedFor"] {
-            errors.extend(self.binding().await.map(|reason| field::forbidden(&allocation, reason)));
+            errors.extend(self.binding_denial().await.map(|reason| field::forbidden(&allocation, reason)));
         }
         // Removing an allocation also removes its device statuses, without a per-driver check.
         if !new["allocation"].is_null() {
-            let is_local = runs_at(&self.context.user, &new["allocation"]);
+            let is_local = runs_on_allocated_node(&self.context.user, &new["allocation"]);
             for driver in changed_drivers(new, old) {
-                let rejection = self.driver(driver, is_local).await;
+                let rejection = self.driver_denial(driver, is_local).await;
                 errors.extend(rejection.map(|reason| field::forbidden(&Path::new("status").child("devices"), reason)));
             }
         }
         errors
     }
 
-    async fn admin_access(&self, object: &Value, at: &Path) -> Option<field::Error> {
-        match self.is_for_admins(meta::namespace(object)).await {
+    async fn check_admin_access(&self, object: &Value, path: &Path) -> Option<field::Error> {
+        match self.allows_admin_access(meta::namespace(object)).await {
             Ok(true) => None,
             Ok(false) => {
                 let reason = format!(
                     "admin access to devices requires the `{ADMIN_LABEL}: true` label on the containing namespace"
                 );
-                Some(field::forbidden(at, reason))
+                Some(field::forbidden(path, reason))
             }
             Err(status) => {
                 let reason = format!("could not retrieve namespace to verify admin access: {}", status.message);
-                Some(field::internal(at, reason))
+                Some(field::internal(path, reason))
             }
         }
     }
 
-    async fn is_for_admins(&self, namespace: &str) -> Result<bool, Status> {
+    async fn allows_admin_access(&self, namespace: &str) -> Result<bool, Status> {
         let kind = self.objects.reader().kinds().by_resource("", "v1", "namespaces");
         let namespace = self.objects.get(&kind.ok_or_else(Status::unknown_resource)?, "", namespace).await?;
         Ok(namespace.label(ADMIN_LABEL) == Some("true"))
@@ -97,9 +99,10 @@ impl Guard<'_> {
 
     /// Why the caller may not allocate and reserve. Devices are cluster-scoped, so a namespaced permission is not
     /// enough.
-    async fn binding(&self) -> Option<String> {
-        let access = Attributes { subresource: "binding", ..Attributes::of(&self.context.info).named("", "") };
-        let (verb, reason) = (access.verb, self.rejection(&access).await?);
+    async fn binding_denial(&self) -> Option<String> {
+        let access =
+            Attributes { subresource: "binding", ..Attributes::from_request(&self.context.info).named("", "") };
+        let (verb, reason) = (access.verb, self.denial_message(&access).await?);
         Some(format!(
             "changing status.allocation or status.reservedFor requires resource=\"resourceclaims/binding\", \
              verb=\"{verb}\" permission: {reason}"
@@ -107,23 +110,24 @@ impl Guard<'_> {
     }
 
     /// Why the caller may not act for a driver. `is_local`: the caller runs on the node that has the devices.
-    async fn driver(&self, name: &str, is_local: bool) -> Option<String> {
+    async fn driver_denial(&self, name: &str, is_local: bool) -> Option<String> {
         let info = &self.context.info;
-        let reaches: &[&str] = if is_local { &["associated-node", "arbitrary-node"] } else { &["arbitrary-node"] };
-        let verbs: Vec<_> = reaches.iter().map(|reach| format!("{reach}:{}", info.verb)).collect();
-        let mut first = None;
+        let scopes: &[&str] = if is_local { &["associated-node", "arbitrary-node"] } else { &["arbitrary-node"] };
+        let verbs: Vec<_> = scopes.iter().map(|scope| format!("{scope}:{}", info.verb)).collect();
+        let mut first_reason = None;
         for verb in &verbs {
-            let reason =
-                self.rejection(&Attributes { verb, subresource: "driver", name, ..Attributes::of(info) }).await?;
-            first.get_or_insert(reason);
+            let reason = self
+                .denial_message(&Attributes { verb, subresource: "driver", name, ..Attributes::from_request(info) })
+                .await?;
+            first_reason.get_or_insert(reason);
         }
-        let (verbs, reason) = (verbs.join(" "), first?);
+        let (verbs, reason) = (verbs.join(" "), first_reason?);
         Some(format!(
             "changing status.devices requires resource=\"resourceclaims/driver\", verb=\"[{verbs}]\" permission: {reason}"
         ))
     }
 
-    async fn rejection(&self, access: &Attributes<'_>) -> Option<String> {
+    async fn denial_message(&self, access: &Attributes<'_>) -> Option<String> {
         let decision = self.authorizer.authorize(self.context, access).await;
         if decision.allowed() {
             return None;
@@ -146,8 +150,8 @@ fn changed_drivers<'a>(new: &'a Value, old: &'a Value) -> BTreeSet<&'a str> {
 }
 
 /// Whether the user is a service account on the one node that an allocation is for.
-fn runs_at(user: &UserInfo, allocation: &Value) -> bool {
+fn runs_on_allocated_node(user: &UserInfo, allocation: &Value) -> bool {
     let Some(node) = user.service_account().and(user.extra_value(extra::NODE_NAME)) else { return false };
-    let alone = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
-    allocation["nodeSelector"]["nodeSelectorTerms"] == alone
+    let single_node = json!([{"matchFields": [{"key": "metadata.name", "operator": "In", "values": [node]}]}]);
+    allocation["nodeSelector"]["nodeSelectorTerms"] == single_node
 }

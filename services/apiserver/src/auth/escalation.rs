@@ -1,7 +1,7 @@
 //! Prevents privilege escalation through RBAC.
 //!
-//! Writing a role requires holding all its rules, or the verb `escalate`. Writing a binding requires holding all rules of
-//! its role, or the verb `bind`. Members of system:masters are exempt.
+//! Writing a role requires holding all its rules, or the verb `escalate`. Writing a binding requires holding all rules
+//! of its role, or the verb `bind`. Members of system:masters are exempt.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -37,7 +37,7 @@ pub(crate) fn check(decider: &Decider, write: &Write<'_>) -> Result<(), Status> 
         return Ok(());
     }
     if !matches!(write.resource, "roles" | "clusterroles" | "rolebindings" | "clusterrolebindings")
-        || write.old.is_some_and(|old| only_bookkeeping(write.object, old))
+        || write.old.is_some_and(|old| only_changes_gc_fields(write.object, old))
     {
         return Ok(());
     }
@@ -50,10 +50,10 @@ fn check_role(decider: &Decider, write: &Write<'_>) -> Result<(), Status> {
         return Ok(());
     }
     let rules = write.object.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default();
-    confirm(decider, write, &rules)?;
+    confirm_no_escalation(decider, write, &rules)?;
     // An aggregation rule can collect any permission, so it requires all permissions.
-    if (aggregates(write.object) || write.old.is_some_and(aggregates))
-        && confirm(decider, write, &everything()).is_err()
+    if (has_aggregation_rule(write.object) || write.old.is_some_and(has_aggregation_rule))
+        && confirm_no_escalation(decider, write, &full_authority_rules()).is_err()
     {
         let message = "must have cluster-admin privileges to use the aggregationRule";
         return Err(Status::forbidden(&GroupResource::new(GROUP, write.resource), name_of(write), message));
@@ -67,11 +67,11 @@ fn check_binding(decider: &Decider, write: &Write<'_>) -> Result<(), Status> {
         return Ok(());
     }
     let index = decider.rbac().index();
-    let rules = index.rules_of(&role, write.namespace).map_err(|_| role_missing(&role))?;
-    confirm(decider, write, rules)
+    let rules = index.rules_of(&role, write.namespace).map_err(|_| role_not_found(&role))?;
+    confirm_no_escalation(decider, write, rules)
 }
 
-fn role_missing(role: &RoleRef) -> Status {
+fn role_not_found(role: &RoleRef) -> Status {
     let Some(resource) = resource_of(role) else {
         return Status::failure(
             500,
@@ -90,12 +90,12 @@ fn resource_of(role: &RoleRef) -> Option<&'static str> {
     }
 }
 
-fn aggregates(role: &Value) -> bool {
+fn has_aggregation_rule(role: &Value) -> bool {
     role.pointer("/aggregationRule/clusterRoleSelectors").and_then(Value::as_array).is_some_and(|list| !list.is_empty())
 }
 
 /// The rules that grant every permission.
-pub(super) fn everything() -> [PolicyRule; 2] {
+pub(super) fn full_authority_rules() -> [PolicyRule; 2] {
     let star = || vec!["*".to_owned()];
     [
         PolicyRule { verbs: star(), api_groups: star(), resources: star(), ..PolicyRule::default() },
@@ -114,7 +114,7 @@ fn may_bind(decider: &Decider, write: &Write<'_>, role: &RoleRef) -> bool {
 }
 
 /// Whether an update only changes what the garbage collector needs: owners and finalizers.
-pub(crate) fn only_bookkeeping(new: &Value, old: &Value) -> bool {
+pub(crate) fn only_changes_gc_fields(new: &Value, old: &Value) -> bool {
     let strip = |value: &Value| {
         let mut value = value.clone();
         if let Some(meta) = value.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -127,9 +127,9 @@ pub(crate) fn only_bookkeeping(new: &Value, old: &Value) -> bool {
     strip(old) == strip(new)
 }
 
-fn confirm(decider: &Decider, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
-    let (held, errors) = decider.rbac().rules_for(write.user, write.namespace);
-    let Err(missing) = covers(&held, rules) else { return Ok(()) };
+fn confirm_no_escalation(decider: &Decider, write: &Write<'_>, rules: &[PolicyRule]) -> Result<(), Status> {
+    let (owner_rules, errors) = decider.rbac().rules_for(write.user, write.namespace);
+    let Err(missing) = covers(&owner_rules, rules) else { return Ok(()) };
     let mut message = format!(
         "user {} (groups={}) is attempting to grant RBAC permissions not currently held:\n{}",
         quote(&write.user.name),

@@ -10,7 +10,7 @@ use crate::contract::UserInfo;
 #[derive(Clone)]
 pub(crate) struct FrontProxy {
     /// The front proxy CA, which is never the client CA.
-    pub(crate) authority: CertificateAuthority,
+    pub(crate) ca: CertificateAuthority,
     /// The allowed common names of proxies; empty allows all.
     pub(crate) allowed_names: Vec<String>,
     /// The headers that carry the user's identity.
@@ -23,7 +23,7 @@ impl FrontProxy {
     pub(crate) fn authenticate(&self, chain: &[CertificateDer<'_>], headers: &[(String, String)]) -> Option<UserInfo> {
         // Check the headers first, because most clients with a certificate are not proxies.
         let Caller { name, uid, groups, extra } = self.headers.caller(headers)?;
-        let proxy = self.authority.authenticate(chain).ok()?;
+        let proxy = self.ca.authenticate(chain).ok()?;
         let is_allowed = self.allowed_names.is_empty() || self.allowed_names.contains(&proxy.name);
         is_allowed.then_some(UserInfo { name, uid, groups, extra })
     }

@@ -1,8 +1,9 @@
 //! Impersonation: `Impersonate-User`, `-Uid`, `-Group` and `-Extra-*`.
 //!
-//! Five modes are tried from the narrowest to the widest, and the first that is allowed applies. A constrained mode needs
-//! two permissions: to impersonate the user in that mode, and to perform the request while doing so
-//! (`impersonate-on:<mode>:<verb>`). The legacy mode needs only `impersonate`. A denial reports the first applicable mode.
+//! Five modes are tried from the narrowest to the widest, and the first that is allowed applies. A constrained mode
+//! needs two permissions: to impersonate the user in that mode, and to perform the request while doing so
+//! (`impersonate-on:<mode>:<verb>`). The legacy mode needs only `impersonate`. A denial reports the first applicable
+//! mode.
 
 use std::collections::BTreeMap;
 
@@ -51,23 +52,23 @@ pub(crate) fn apply(
     attributes: &Attributes<'_>,
     headers: &[(String, String)],
 ) -> Result<Option<Impersonated>, Status> {
-    let Some(wanted) = wanted(headers)? else { return Ok(None) };
-    let mut first = None;
-    for mode in MODES.into_iter().filter(|mode| mode.applies(&wanted, caller)) {
+    let Some(requested) = parse_headers(headers)? else { return Ok(None) };
+    let mut first_error = None;
+    for mode in MODES.into_iter().filter(|mode| mode.applies(&requested, caller)) {
         let attempt = Attempt { decider, caller, mode };
-        match attempt.check(&wanted, attributes) {
+        match attempt.check(&requested, attributes) {
             Ok(user) => {
                 let constraint = if mode == Mode::Legacy { String::new() } else { mode.verb() };
                 return Ok(Some(Impersonated { user, constraint }));
             }
-            Err(error) => _ = first.get_or_insert(error),
+            Err(error) => _ = first_error.get_or_insert(error),
         }
     }
-    Err(first.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
+    Err(first_error.unwrap_or_else(|| Status::internal("all impersonation modes failed")))
 }
 
 /// Parses the impersonation headers; `None` if there are none.
-fn wanted(headers: &[(String, String)]) -> Result<Option<UserInfo>, Status> {
+fn parse_headers(headers: &[(String, String)]) -> Result<Option<UserInfo>, Status> {
     let mut user = UserInfo::default();
     for (name, value) in headers {
         if name.eq_ignore_ascii_case("impersonate-user") {
@@ -125,10 +126,10 @@ impl Mode {
         if self == Self::Legacy { "impersonate".to_owned() } else { format!("impersonate:{}", self.name()) }
     }
 
-    fn applies(self, wanted: &UserInfo, caller: &UserInfo) -> bool {
-        let only_name = wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
-        let node = node_of(&wanted.name);
-        let account = split_service_account(&wanted.name);
+    fn applies(self, requested: &UserInfo, caller: &UserInfo) -> bool {
+        let only_name = requested.uid.is_empty() && requested.groups.is_empty() && requested.extra.is_empty();
+        let node = node_of(&requested.name);
+        let account = split_service_account(&requested.name);
         match self {
             Self::AssociatedNode => {
                 only_name
@@ -152,21 +153,21 @@ struct Attempt<'a> {
 }
 
 impl Attempt<'_> {
-    fn check(&self, wanted: &UserInfo, attributes: &Attributes<'_>) -> Result<UserInfo, Status> {
+    fn check(&self, requested: &UserInfo, attributes: &Attributes<'_>) -> Result<UserInfo, Status> {
         let constrained = self.mode != Mode::Legacy;
         let verb = self.mode.verb();
         if constrained {
-            let on = format!("impersonate-on:{}:{}", self.mode.name(), attributes.verb);
-            self.call(Attributes { verb: &on, ..*attributes })?;
+            let request_verb = format!("impersonate-on:{}:{}", self.mode.name(), attributes.verb);
+            self.authorize(Attributes { verb: &request_verb, ..*attributes })?;
         }
         let group = if constrained { AUTHENTICATION } else { "" };
-        let mut user = wanted.clone();
-        self.name(&verb, group, wanted, &mut user)?;
-        if !wanted.uid.is_empty() {
-            self.call(Attributes::resource(&verb, AUTHENTICATION, "uids").named("", &wanted.uid))?;
+        let mut user = requested.clone();
+        self.check_name(&verb, group, requested, &mut user)?;
+        if !requested.uid.is_empty() {
+            self.authorize(Attributes::resource(&verb, AUTHENTICATION, "uids").named("", &requested.uid))?;
         }
-        self.groups(&verb, group, &wanted.groups)?;
-        self.extra(&verb, &wanted.extra)?;
+        self.check_groups(&verb, group, &requested.groups)?;
+        self.check_extra(&verb, &requested.extra)?;
         if user.name == ANONYMOUS {
             user.ensure_group(UNAUTHENTICATED);
         } else if !user.in_group(UNAUTHENTICATED) {
@@ -175,7 +176,7 @@ impl Attempt<'_> {
         Ok(user)
     }
 
-    fn call(&self, attributes: Attributes<'_>) -> Result<(), Status> {
+    fn authorize(&self, attributes: Attributes<'_>) -> Result<(), Status> {
         let decision = self.decider.authorize(self.caller, &attributes);
         if decision.allowed() {
             return Ok(());
@@ -188,66 +189,70 @@ impl Attempt<'_> {
         Err(forbidden(self.caller, &attributes, &reason))
     }
 
-    fn name(&self, verb: &str, group: &str, wanted: &UserInfo, user: &mut UserInfo) -> Result<(), Status> {
-        let mut attributes = Attributes::resource(verb, group, "users").named("", &wanted.name);
-        let mut what = "node";
+    fn check_name(&self, verb: &str, group: &str, requested: &UserInfo, user: &mut UserInfo) -> Result<(), Status> {
+        let mut attributes = Attributes::resource(verb, group, "users").named("", &requested.name);
+        let mut user_kind = "node";
         if self.mode != Mode::Legacy
-            && let Some(node) = node_of(&wanted.name)
+            && let Some(node) = node_of(&requested.name)
         {
             attributes.resource = "nodes";
             // The check must hold for any node, since it is the association that limits this mode.
             attributes.name = if self.mode == Mode::AssociatedNode { "*" } else { node };
             user.groups = vec![NODES.to_owned()];
-        } else if let Some((namespace, name)) = split_service_account(&wanted.name) {
+        } else if let Some((namespace, name)) = split_service_account(&requested.name) {
             attributes.resource = "serviceaccounts";
             attributes = attributes.named(namespace, name);
-            what = "service account";
-            if wanted.groups.is_empty() {
+            user_kind = "service account";
+            if requested.groups.is_empty() {
                 user.groups = service_account_groups(namespace);
             }
         } else {
-            return self.call(attributes);
+            return self.authorize(attributes);
         }
-        if self.mode != Mode::Legacy && !wanted.groups.is_empty() {
-            let reason =
-                format!("when impersonating a {what}, cannot impersonate groups {}", quoted_list(&wanted.groups));
+        if self.mode != Mode::Legacy && !requested.groups.is_empty() {
+            let reason = format!(
+                "when impersonating a {user_kind}, cannot impersonate groups {}",
+                quoted_list(&requested.groups)
+            );
             return Err(forbidden(self.caller, &attributes, &reason));
         }
-        self.call(attributes)
+        self.authorize(attributes)
     }
 
-    fn groups(&self, verb: &str, api_group: &str, groups: &[String]) -> Result<(), Status> {
+    fn check_groups(&self, verb: &str, api_group: &str, check_groups: &[String]) -> Result<(), Status> {
         let access = Attributes::resource(verb, api_group, "groups");
         if self.mode != Mode::Legacy {
-            if groups.iter().any(String::is_empty) {
+            if check_groups.iter().any(String::is_empty) {
                 return Err(forbidden(self.caller, &access, "impersonating the empty string group is not allowed"));
             }
-            if groups.iter().any(|group| group == MASTERS) {
+            if check_groups.iter().any(|group| group == MASTERS) {
                 let access = access.named("", MASTERS);
                 return Err(forbidden(self.caller, &access, "impersonating the system:masters group is not allowed"));
             }
-            if groups.len() >= WILDCARD_THRESHOLD && self.call(access.named("", "*")).is_ok() {
+            if check_groups.len() >= WILDCARD_THRESHOLD && self.authorize(access.named("", "*")).is_ok() {
                 return Ok(());
             }
         }
-        groups.iter().try_for_each(|group| self.call(access.named("", group)))
+        check_groups.iter().try_for_each(|group| self.authorize(access.named("", group)))
     }
 
-    fn extra(&self, verb: &str, extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
+    fn check_extra(&self, verb: &str, check_extra: &BTreeMap<String, Vec<String>>) -> Result<(), Status> {
         let access = Attributes::resource(verb, AUTHENTICATION, "userextras");
         if self.mode != Mode::Legacy {
-            if extra.values().flatten().any(String::is_empty) {
+            if check_extra.values().flatten().any(String::is_empty) {
                 let reason = "impersonating the empty string value in extra is not allowed";
                 return Err(forbidden(self.caller, &access, reason));
             }
-            let count: usize = extra.values().map(Vec::len).sum();
-            if count >= WILDCARD_THRESHOLD && self.call(Attributes { subresource: "*", name: "*", ..access }).is_ok() {
+            let count: usize = check_extra.values().map(Vec::len).sum();
+            if count >= WILDCARD_THRESHOLD
+                && self.authorize(Attributes { subresource: "*", name: "*", ..access }).is_ok()
+            {
                 return Ok(());
             }
         }
-        for (key, values) in extra {
+        for (key, values) in check_extra {
             for value in values {
-                self.call(Attributes { subresource: key, name: value, ..access })?;
+                self.authorize(Attributes { subresource: key, name: value, ..access })?;
             }
         }
         Ok(())
@@ -264,7 +269,7 @@ mod tests {
 
     #[test]
     fn groups_need_a_user() {
-        let error = wanted(&[header("Impersonate-Group", "g")]).unwrap_err();
+        let error = parse_headers(&[header("Impersonate-Group", "g")]).unwrap_err();
         assert_eq!(
             error.message,
             "requested &user.DefaultInfo{Name:\"\", UID:\"\", Groups:[]string{\"g\"}, \
@@ -280,9 +285,9 @@ mod tests {
             header("Impersonate-Group", "g2"),
             header("Impersonate-Extra-Example.com%2Fscopes", "view"),
         ];
-        let user = wanted(&headers).unwrap().unwrap();
+        let user = parse_headers(&headers).unwrap().unwrap();
         assert_eq!(user.groups, ["g1", "g2"]);
         assert_eq!(user.extra["example.com/scopes"], ["view"]);
-        assert_eq!(wanted(&[header("accept", "x")]).unwrap(), None);
+        assert_eq!(parse_headers(&[header("accept", "x")]).unwrap(), None);
     }
 }

@@ -1,12 +1,13 @@
 //! Authentication and authorization.
 //!
-//! Authentication turns a request's credentials into a [`UserInfo`](crate::contract::UserInfo). It tries a front proxy's
-//! headers, a client certificate, and a bearer token (static file, bootstrap token, service account, OpenID Connect,
-//! webhook). Invalid credentials get 401; only a request without any is anonymous. Service account tokens are in
-//! [`crate::tokens`].
+//! Authentication turns a request's credentials into a [`UserInfo`](crate::contract::UserInfo). It tries a front
+//! proxy's headers, a client certificate, and a bearer token (static file, bootstrap token, service account, OpenID
+//! Connect, webhook). Invalid credentials get 401; only a request without any is anonymous. Service account tokens are
+//! in [`crate::tokens`].
 //!
-//! Authorization consults the privileged group and then the configured authorizers, usually Node and RBAC. The first with
-//! an opinion decides. Those two read immutable snapshots of the watch cache, so a decision takes no I/O and no lock.
+//! Authorization consults the privileged group and then the configured authorizers, usually Node and RBAC. The first
+//! with an opinion decides. Those two read immutable snapshots of the watch cache, so a decision takes no I/O and no
+//! lock.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
 //! The Node authorizer: a kubelet may access its own objects and those that its Pods refer to.
 //!
-//! Unlike upstream it maintains no graph. A node has few Pods in one namespace, so each decision scans them in the watch
-//! cache. The NodeRestriction admission plugin covers the cases in which the object's name is only in the request body.
+//! Unlike upstream it maintains no graph. A node has few Pods in one namespace, so each decision scans them in the
+//! watch cache. The NodeRestriction admission plugin covers the cases in which the object's name is only in the request
+//! body.
 
 mod references;
 
@@ -53,8 +54,8 @@ impl NodeAuthorizer {
         if node.is_empty() {
             return Decision::no_opinion(format!("unknown node for user {}", quote(&user.name)));
         }
-        let response = if attributes.is_resource { self.subdivided(node, attributes) } else { None };
-        match response {
+        let result = if attributes.is_resource { self.authorize_scoped(node, attributes) } else { None };
+        match result {
             Some(Ok(())) => Decision::allow(""),
             Some(Err(reason)) => Decision::no_opinion(reason),
             None if self.rules.iter().any(|rule| rule.allows(attributes)) => Decision::allow(""),
@@ -63,36 +64,35 @@ impl NodeAuthorizer {
     }
 
     /// Handles the resources of which a node may access only a subset.
-    fn subdivided(&self, node: &str, attributes: &Attributes<'_>) -> Option<Result<(), String>> {
+    fn authorize_scoped(&self, node: &str, attributes: &Attributes<'_>) -> Option<Result<(), String>> {
         Some(match (attributes.group, attributes.resource) {
-            ("", "secrets") => self.read_referenced(node, Reference::Secret, attributes),
-            ("", "configmaps") => self.read_referenced(node, Reference::ConfigMap, attributes),
+            ("", "secrets") => self.authorize_read(node, Reference::Secret, attributes),
+            ("", "configmaps") => self.authorize_read(node, Reference::ConfigMap, attributes),
             ("", "persistentvolumeclaims") if attributes.subresource == "status" => match attributes.verb {
-                "update" | "patch" => self.referenced(node, Reference::Claim, attributes),
+                "update" | "patch" => self.require_referenced(node, Reference::Claim, attributes),
                 _ => Err("can only get/update/patch this type".into()),
             },
             ("", "persistentvolumeclaims") => {
-                get_only(attributes).and_then(|()| self.referenced(node, Reference::Claim, attributes))
+                require_get(attributes).and_then(|()| self.require_referenced(node, Reference::Claim, attributes))
             }
-            ("", "persistentvolumes") => get_only(attributes).and_then(|()| self.volume(node, attributes)),
-            ("resource.k8s.io", "resourceclaims") => {
-                get_only(attributes).and_then(|()| self.referenced(node, Reference::ResourceClaim, attributes))
-            }
+            ("", "persistentvolumes") => require_get(attributes).and_then(|()| self.authorize_volume(node, attributes)),
+            ("resource.k8s.io", "resourceclaims") => require_get(attributes)
+                .and_then(|()| self.require_referenced(node, Reference::ResourceClaim, attributes)),
             ("storage.k8s.io", "volumeattachments") => {
-                get_only(attributes).and_then(|()| self.bound(node, self.attachments.as_ref(), attributes))
+                require_get(attributes).and_then(|()| self.require_bound(node, self.attachments.as_ref(), attributes))
             }
-            ("", "serviceaccounts") => self.service_account(node, attributes),
-            ("coordination.k8s.io", "leases") => lease(node, attributes),
-            ("storage.k8s.io", "csinodes") => csi_node(node, attributes),
-            ("resource.k8s.io", "resourceslices") => self.slice(node, attributes),
-            ("certificates.k8s.io", "podcertificaterequests") => self.certificate_request(node, attributes),
-            ("", "nodes") => own_node(node, attributes),
-            ("", "pods") => self.pod(node, attributes),
+            ("", "serviceaccounts") => self.authorize_service_account(node, attributes),
+            ("coordination.k8s.io", "leases") => authorize_lease(node, attributes),
+            ("storage.k8s.io", "csinodes") => authorize_csi_node(node, attributes),
+            ("resource.k8s.io", "resourceslices") => self.authorize_resource_slice(node, attributes),
+            ("certificates.k8s.io", "podcertificaterequests") => self.authorize_certificate_request(node, attributes),
+            ("", "nodes") => authorize_node(node, attributes),
+            ("", "pods") => self.authorize_pod(node, attributes),
             _ => return None,
         })
     }
 
-    fn read_referenced(&self, node: &str, what: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn authorize_read(&self, node: &str, reference: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
         if !matches!(attributes.verb, "get" | "list" | "watch") {
             return Err("can only read resources of this type".into());
         }
@@ -102,12 +102,12 @@ impl NodeAuthorizer {
         if attributes.namespace.is_empty() {
             return Err("can only read namespaced object of this type".into());
         }
-        self.referenced(node, what, attributes)
+        self.require_referenced(node, reference, attributes)
     }
 
-    fn service_account(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn authorize_service_account(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
         if attributes.verb == "get" && attributes.subresource.is_empty() {
-            return self.read_referenced(node, Reference::ServiceAccount, attributes);
+            return self.authorize_read(node, Reference::ServiceAccount, attributes);
         }
         if attributes.verb != "create" || attributes.name.is_empty() {
             return Err("can only create tokens for individual service accounts".into());
@@ -115,14 +115,16 @@ impl NodeAuthorizer {
         if attributes.subresource != "token" {
             return Err("can only create token subresource of serviceaccount".into());
         }
-        self.referenced(node, Reference::ServiceAccount, attributes)
+        self.require_referenced(node, Reference::ServiceAccount, attributes)
     }
 
-    fn pod(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn authorize_pod(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
         match (attributes.subresource, attributes.verb) {
-            ("", "get") => self.bound(node, self.pods.as_ref(), attributes),
+            ("", "get") => self.require_bound(node, self.pods.as_ref(), attributes),
             ("", "list" | "watch") if attributes.selects("spec.nodeName", node) => Ok(()),
-            ("", "list" | "watch") if !attributes.name.is_empty() => self.bound(node, self.pods.as_ref(), attributes),
+            ("", "list" | "watch") if !attributes.name.is_empty() => {
+                self.require_bound(node, self.pods.as_ref(), attributes)
+            }
             ("", "list" | "watch") => Err("can only list/watch pods with spec.nodeName field selector".into()),
             // Mirror pods, and status and eviction of its own pods. NodeRestriction checks the rest.
             ("", "create" | "delete") | ("status", "update" | "patch") | ("eviction", "create") => Ok(()),
@@ -130,13 +132,13 @@ impl NodeAuthorizer {
         }
     }
 
-    fn slice(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn authorize_resource_slice(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
         if !attributes.subresource.is_empty() {
             return Err("cannot authorize ResourceSlice subresources".into());
         }
         match attributes.verb {
             "create" => Ok(()),
-            "get" | "update" | "patch" | "delete" => self.bound(node, self.slices.as_ref(), attributes),
+            "get" | "update" | "patch" | "delete" => self.require_bound(node, self.slices.as_ref(), attributes),
             "watch" | "list" | "deletecollection" if attributes.selects("spec.nodeName", node) => Ok(()),
             "watch" | "list" | "deletecollection" => {
                 Err("can only list/watch/deletecollection resourceslices with nodeName field selector".into())
@@ -147,14 +149,14 @@ impl NodeAuthorizer {
         }
     }
 
-    fn certificate_request(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn authorize_certificate_request(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
         if !attributes.subresource.is_empty() {
             return Err("nodes may not access the status subresource of PodCertificateRequests".into());
         }
         match attributes.verb {
             // NodeRestriction checks the request's contents.
             "create" => Ok(()),
-            "get" => self.bound(node, self.certificate_requests.as_ref(), attributes),
+            "get" => self.require_bound(node, self.certificate_requests.as_ref(), attributes),
             "list" | "watch" if attributes.selects("spec.nodeName", node) => Ok(()),
             "list" | "watch" => Err("can only list/watch podcertificaterequests with nodeName field selector".into()),
             verb => Err(format!("nodes may not {verb} podcertificaterequests")),
@@ -162,44 +164,45 @@ impl NodeAuthorizer {
     }
 
     /// An object that names the node in `spec.nodeName`.
-    fn bound(&self, node: &str, kind: Option<&Arc<Kind>>, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn require_bound(&self, node: &str, kind: Option<&Arc<Kind>>, attributes: &Attributes<'_>) -> Result<(), String> {
         if attributes.name.is_empty() {
             return Err("No Object name found".into());
         }
         let found = kind.and_then(|kind| self.reader.get(kind, attributes.namespace, attributes.name));
-        let bound =
+        let is_bound =
             found.is_some_and(|object| object.value().pointer("/spec/nodeName").and_then(Value::as_str) == Some(node));
-        if bound { Ok(()) } else { Err(unrelated(node)) }
+        if is_bound { Ok(()) } else { Err(no_relationship(node)) }
     }
 
     /// An object that a pod of the node refers to, or (for secrets) that a volume of such a pod's claim refers to.
-    fn referenced(&self, node: &str, what: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn require_referenced(&self, node: &str, reference: Reference, attributes: &Attributes<'_>) -> Result<(), String> {
         if attributes.name.is_empty() {
             return Err("No Object name found".into());
         }
         let mut pods = self.pods_of(node, attributes.namespace);
         // A pod does not contain the name of an ephemeral volume's claim.
-        let may = |pod: &Stored| what == Reference::Claim || names(pod, attributes.name);
-        let direct = pods.any(|pod| may(&pod) && references::pod_refers(&pod.value(), what, attributes.name));
+        let may_refer = |pod: &Stored| reference == Reference::Claim || mentions(pod, attributes.name);
+        let direct =
+            pods.any(|pod| may_refer(&pod) && references::pod_refers(&pod.value(), reference, attributes.name));
         let by_volume = || {
-            let mut volumes = self.list(self.volumes.as_ref(), None).filter(|volume| names(volume, attributes.name));
+            let mut volumes = self.list(self.volumes.as_ref(), None).filter(|volume| mentions(volume, attributes.name));
             volumes.any(|volume| {
                 let volume = volume.value();
                 references::volume_refers(&volume, attributes.namespace, attributes.name)
-                    && self.claimed_on(node, &volume)
+                    && self.is_claimed_on(node, &volume)
             })
         };
-        if direct || (what == Reference::Secret && by_volume()) { Ok(()) } else { Err(unrelated(node)) }
+        if direct || (reference == Reference::Secret && by_volume()) { Ok(()) } else { Err(no_relationship(node)) }
     }
 
-    fn volume(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+    fn authorize_volume(&self, node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
         let volume = self.volumes.as_ref().and_then(|kind| self.reader.get(kind, "", attributes.name));
-        let related = volume.is_some_and(|volume| self.claimed_on(node, &volume.value()));
-        if related { Ok(()) } else { Err(unrelated(node)) }
+        let related = volume.is_some_and(|volume| self.is_claimed_on(node, &volume.value()));
+        if related { Ok(()) } else { Err(no_relationship(node)) }
     }
 
     /// Whether a pod of the node uses the claim that holds this volume.
-    fn claimed_on(&self, node: &str, volume: &Value) -> bool {
+    fn is_claimed_on(&self, node: &str, volume: &Value) -> bool {
         let claim = |field: &str| volume.pointer(&format!("/spec/claimRef/{field}")).and_then(Value::as_str);
         let (Some(namespace), Some(name)) = (claim("namespace"), claim("name")) else { return false };
         self.pods_of(node, namespace).any(|pod| references::pod_refers(&pod.value(), Reference::Claim, name))
@@ -207,7 +210,7 @@ impl NodeAuthorizer {
 
     /// The node's Pods in a namespace.
     fn pods_of(&self, node: &str, namespace: &str) -> impl Iterator<Item = Arc<Stored>> + use<> {
-        self.pods.as_ref().map(|pods| self.reader.on_node(pods, Some(namespace), node)).into_iter().flatten()
+        self.pods.as_ref().map(|pods| self.reader.list_on_node(pods, Some(namespace), node)).into_iter().flatten()
     }
 
     fn list(&self, kind: Option<&Arc<Kind>>, namespace: Option<&str>) -> impl Iterator<Item = Arc<Stored>> + use<> {
@@ -217,15 +220,15 @@ impl NodeAuthorizer {
 
 /// Whether the object's raw text contains the name. This avoids parsing the many objects that are irrelevant to the
 /// node's request.
-fn names(stored: &Stored, name: &str) -> bool {
+fn mentions(stored: &Stored, name: &str) -> bool {
     std::str::from_utf8(&stored.body).is_ok_and(|body| body.contains(name))
 }
 
-fn unrelated(node: &str) -> String {
+fn no_relationship(node: &str) -> String {
     format!("no relationship found between node '{node}' and this object")
 }
 
-fn get_only(attributes: &Attributes<'_>) -> Result<(), String> {
+fn require_get(attributes: &Attributes<'_>) -> Result<(), String> {
     if attributes.verb != "get" {
         return Err("can only get individual resources of this type".into());
     }
@@ -235,7 +238,7 @@ fn get_only(attributes: &Attributes<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn lease(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+fn authorize_lease(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
     if !matches!(attributes.verb, "get" | "create" | "update" | "patch" | "delete") {
         return Err("can only get, create, update, patch, or delete a node lease".into());
     }
@@ -248,7 +251,7 @@ fn lease(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn csi_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+fn authorize_csi_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
     if !attributes.subresource.is_empty() {
         return Err("cannot authorize CSINode subresources".into());
     }
@@ -261,7 +264,7 @@ fn csi_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn own_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
+fn authorize_node(node: &str, attributes: &Attributes<'_>) -> Result<(), String> {
     match (attributes.subresource, attributes.verb) {
         ("", "create" | "update" | "patch") | ("status", "update" | "patch") => Ok(()),
         ("", "get" | "list" | "watch") => match attributes.name {

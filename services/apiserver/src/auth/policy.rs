@@ -9,10 +9,10 @@ const CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/cluster-role-bindings.t
 const ROLES: &str = include_str!("policy/roles.txt");
 const ROLE_BINDINGS: &str = include_str!("policy/role-bindings.txt");
 /// Trireme-specific: shard leases, sync leases, and the built-in services that Kubernetes has as add-ons.
-const OWN_CLUSTER_ROLES: &str = include_str!("policy/own-cluster-roles.txt");
-const OWN_CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/own-cluster-role-bindings.txt");
-const OWN_ROLES: &str = include_str!("policy/own-roles.txt");
-const OWN_ROLE_BINDINGS: &str = include_str!("policy/own-role-bindings.txt");
+const TRIREME_CLUSTER_ROLES: &str = include_str!("policy/own-cluster-roles.txt");
+const TRIREME_CLUSTER_ROLE_BINDINGS: &str = include_str!("policy/own-cluster-role-bindings.txt");
+const TRIREME_ROLES: &str = include_str!("policy/own-roles.txt");
+const TRIREME_ROLE_BINDINGS: &str = include_str!("policy/own-role-bindings.txt");
 
 /// The binding that lets every user query the recorder, which then checks their access to the object.
 pub(crate) const HISTORY_READERS: &str = "trireme:history-reader";
@@ -30,9 +30,9 @@ pub(crate) struct Role {
     /// Its rules.
     pub(crate) rules: Vec<PolicyRule>,
     /// The role into which its rules are aggregated.
-    pub(crate) into: Option<String>,
-    /// If set, the role has no rules of its own and aggregates the roles whose `into` has this value.
-    pub(crate) from: Option<String>,
+    pub(crate) aggregate_to: Option<String>,
+    /// If set, the role has no rules of its own and aggregates the roles whose `aggregate_to` has this value.
+    pub(crate) aggregate_from: Option<String>,
 }
 
 /// A bootstrap binding.
@@ -54,9 +54,9 @@ pub(crate) struct Binding {
 #[must_use]
 pub(crate) fn roles() -> Vec<Role> {
     let mut all = parse_roles(CLUSTER_ROLES, false);
-    all.extend(parse_roles(OWN_CLUSTER_ROLES, false));
+    all.extend(parse_roles(TRIREME_CLUSTER_ROLES, false));
     all.extend(parse_roles(ROLES, true));
-    all.extend(parse_roles(OWN_ROLES, true));
+    all.extend(parse_roles(TRIREME_ROLES, true));
     all
 }
 
@@ -64,9 +64,9 @@ pub(crate) fn roles() -> Vec<Role> {
 #[must_use]
 pub(crate) fn bindings() -> Vec<Binding> {
     let mut all = parse_bindings(CLUSTER_ROLE_BINDINGS, false);
-    all.extend(parse_bindings(OWN_CLUSTER_ROLE_BINDINGS, false));
+    all.extend(parse_bindings(TRIREME_CLUSTER_ROLE_BINDINGS, false));
     all.extend(parse_bindings(ROLE_BINDINGS, true));
-    all.extend(parse_bindings(OWN_ROLE_BINDINGS, true));
+    all.extend(parse_bindings(TRIREME_ROLE_BINDINGS, true));
     all
 }
 
@@ -77,13 +77,13 @@ pub(crate) fn node_rules() -> Vec<PolicyRule> {
     node.map(|role| role.rules).unwrap_or_default()
 }
 
-fn facts(table: &str) -> impl Iterator<Item = &str> {
+fn data_lines(table: &str) -> impl Iterator<Item = &str> {
     table.lines().filter(|line| !line.starts_with('#') && !line.trim().is_empty())
 }
 
 fn parse_roles(table: &str, namespaced: bool) -> Vec<Role> {
     let mut roles: Vec<Role> = Vec::new();
-    for line in facts(table) {
+    for line in data_lines(table) {
         if let Some(rule) = line.strip_prefix("  ") {
             if let Some(role) = roles.last_mut() {
                 role.rules.push(parse_rule(rule));
@@ -98,8 +98,8 @@ fn parse_roles(table: &str, namespaced: bool) -> Vec<Role> {
         role.name = words.next().unwrap_or_default().to_owned();
         for word in words {
             match word.split_at(1) {
-                ("+", target) => role.into = Some(target.to_owned()),
-                ("<", source) => role.from = Some(source.to_owned()),
+                ("+", target) => role.aggregate_to = Some(target.to_owned()),
+                ("<", source) => role.aggregate_from = Some(source.to_owned()),
                 _ => {}
             }
         }
@@ -124,7 +124,7 @@ fn parse_rule(line: &str) -> PolicyRule {
 }
 
 fn parse_bindings(table: &str, namespaced: bool) -> Vec<Binding> {
-    facts(table)
+    data_lines(table)
         .filter_map(|line| {
             let (head, tail) = line.split_once(" -> ")?;
             let (role, subjects) = tail.split_once(" =")?;
@@ -170,10 +170,10 @@ impl Role {
             "metadata": metadata(&self.namespace, &self.name),
             "rules": self.rules,
         });
-        if let Some(target) = &self.into {
+        if let Some(target) = &self.aggregate_to {
             object["metadata"]["labels"][aggregation_label(target)] = json!("true");
         }
-        if let Some(source) = &self.from {
+        if let Some(source) = &self.aggregate_from {
             object["rules"] = Value::Null;
             object["aggregationRule"] =
                 json!({"clusterRoleSelectors": [{"matchLabels": {aggregation_label(source): "true"}}]});
@@ -219,15 +219,15 @@ mod tests {
     #[test]
     fn the_tables_are_complete() {
         let roles = roles();
-        let upstreams = |namespace: &str, name: &str| namespace.is_empty() && !name.starts_with("trireme:");
+        let is_upstream = |namespace: &str, name: &str| namespace.is_empty() && !name.starts_with("trireme:");
         assert_eq!(
-            roles.iter().filter(|role| upstreams(&role.namespace, &role.name)).count(),
+            roles.iter().filter(|role| is_upstream(&role.namespace, &role.name)).count(),
             73,
             "upstream has 73 default cluster roles"
         );
-        assert_eq!(bindings().iter().filter(|binding| upstreams(&binding.namespace, &binding.name)).count(), 54);
+        assert_eq!(bindings().iter().filter(|binding| is_upstream(&binding.namespace, &binding.name)).count(), 54);
         for role in &roles {
-            assert!(role.from.is_some() || !role.rules.is_empty(), "{} has no rules", role.name);
+            assert!(role.aggregate_from.is_some() || !role.rules.is_empty(), "{} has no rules", role.name);
         }
     }
 

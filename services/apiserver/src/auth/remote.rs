@@ -35,17 +35,17 @@ pub(crate) struct CachedAuthenticator {
     remote: Arc<dyn RemoteAuthenticator>,
     /// The cache TTLs for accepted and for unknown tokens. Errors are not cached.
     ttls: (Duration, Duration),
-    known: LookupCache<Option<Authenticated>>,
+    cache: LookupCache<Option<Authenticated>>,
     /// The requests in flight.
-    open: InFlight,
+    in_flight: InFlight,
 }
 
 /// The pending results that callers are waiting for.
 type InFlight = Mutex<HashMap<Digest, Arc<OnceCell<AuthResult>>>>;
 
 /// A caller that is waiting for a result.
-struct Waiting<'a> {
-    open: &'a InFlight,
+struct Waiter<'a> {
+    in_flight: &'a InFlight,
     key: Digest,
     result: Arc<OnceCell<AuthResult>>,
 }
@@ -53,20 +53,25 @@ struct Waiting<'a> {
 // === impl CachedAuthenticator ===
 
 impl CachedAuthenticator {
-    /// Caches accepted tokens for `good` and unknown tokens for `bad`.
+    /// Caches accepted tokens for `success_ttl` and unknown tokens for `failure_ttl`.
     #[must_use]
-    pub(crate) fn new(remote: Arc<dyn RemoteAuthenticator>, good: Duration, bad: Duration) -> Self {
-        Self { remote, ttls: (good, bad), known: LookupCache::new(MAX_CACHED), open: Mutex::default() }
+    pub(crate) fn new(remote: Arc<dyn RemoteAuthenticator>, success_ttl: Duration, failure_ttl: Duration) -> Self {
+        Self {
+            remote,
+            ttls: (success_ttl, failure_ttl),
+            cache: LookupCache::new(MAX_CACHED),
+            in_flight: Mutex::default(),
+        }
     }
 
     /// Authenticates the token for one of these audiences.
     pub(crate) async fn authenticate(&self, token: &str, audiences: &[String]) -> AuthResult {
         let (key, started) = (digest(token, audiences), Instant::now());
-        let (status, result) = match self.known.get(&key) {
-            Some(known) => ("hit", Ok(known)),
+        let (status, result) = match self.cache.get(&key) {
+            Some(cached) => ("hit", Ok(cached)),
             None => {
-                let waiting = Waiting::new(&self.open, key);
-                let result = waiting.result.get_or_init(|| self.call(key, token, audiences)).await;
+                let waiter = Waiter::new(&self.in_flight, key);
+                let result = waiter.result.get_or_init(|| self.call(key, token, audiences)).await;
                 ("miss", result.clone())
             }
         };
@@ -81,32 +86,32 @@ impl CachedAuthenticator {
         let result = result.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()));
         let status = if result.is_ok() { "ok" } else { "error" };
         metrics::counter!("authentication_token_cache_fetch_total", "status" => status).increment(1);
-        if let Ok(known) = &result {
-            let (good, bad) = self.ttls;
-            self.known.put(key, known.clone(), if known.is_some() { good } else { bad });
+        if let Ok(authn) = &result {
+            let (success_ttl, failure_ttl) = self.ttls;
+            self.cache.put(key, authn.clone(), if authn.is_some() { success_ttl } else { failure_ttl });
         }
         result
     }
 }
 
-// === impl Waiting ===
+// === impl Waiter ===
 
-impl<'a> Waiting<'a> {
-    fn new(open: &'a InFlight, key: Digest) -> Self {
-        let result = open.lock().entry(key).or_default().clone();
-        Self { open, key, result }
+impl<'a> Waiter<'a> {
+    fn new(in_flight: &'a InFlight, key: Digest) -> Self {
+        let result = in_flight.lock().entry(key).or_default().clone();
+        Self { in_flight, key, result }
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for Waiter<'_> {
     /// Later callers find the result in the cache. A cancelled caller leaves the request to the remaining waiters.
     fn drop(&mut self) {
-        let mut open = self.open.lock();
+        let mut in_flight = self.in_flight.lock();
         // Drop this before releasing the lock, or two callers leaving at once would each count the other.
         let result = std::mem::take(&mut self.result);
-        let is_over = result.initialized() || Arc::strong_count(&result) == 2;
-        if is_over && open.get(&self.key).is_some_and(|there| Arc::ptr_eq(there, &result)) {
-            open.remove(&self.key);
+        let is_done = result.initialized() || Arc::strong_count(&result) == 2;
+        if is_done && in_flight.get(&self.key).is_some_and(|current| Arc::ptr_eq(current, &result)) {
+            in_flight.remove(&self.key);
         }
     }
 }
@@ -130,7 +135,7 @@ mod tests {
     use super::*;
     use crate::contract::UserInfo;
 
-    /// Accepts `good`, does not know `bad`, and fails for anything else.
+    /// Accepts the token "good", does not know "bad", and fails for anything else.
     #[derive(Default)]
     struct Counting(AtomicUsize);
 
@@ -157,9 +162,10 @@ mod tests {
     #[tokio::test]
     async fn accepted_and_unknown_tokens_have_their_own_ttls() {
         let (short, long) = (Duration::from_millis(10), Duration::from_secs(3600));
-        for (good, bad, cached, expired) in [(long, short, "good", "bad"), (short, long, "bad", "good")] {
+        for (success_ttl, failure_ttl, cached, expired) in [(long, short, "good", "bad"), (short, long, "bad", "good")]
+        {
             let remote = Arc::new(Counting::default());
-            let cache = CachedAuthenticator::new(remote.clone(), good, bad);
+            let cache = CachedAuthenticator::new(remote.clone(), success_ttl, failure_ttl);
             for token in [cached, expired, "error"] {
                 assert_eq!(calls(&cache, &remote, token, "a").await, 1, "{token}");
             }
@@ -183,6 +189,6 @@ mod tests {
         );
         assert_eq!(remote.0.load(Ordering::SeqCst), 1);
         assert!(request().now_or_never().is_none(), "one caller cancels");
-        assert!(cached.open.lock().is_empty());
+        assert!(cached.in_flight.lock().is_empty());
     }
 }

@@ -11,11 +11,11 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{time, tree};
 
 use super::attributes::{Attributes, Selectors, Verdict};
-use super::authenticator::{Authenticator, authenticated};
+use super::authenticator::{Authenticator, add_authenticated_group};
 use super::authorizer::{Authorizer, Rules};
 use super::review_selectors;
 use crate::contract::{Context, UserInfo};
-use crate::input::text::Text;
+use crate::input::text::OrderedJson;
 
 /// The review kinds.
 const KINDS: [&str; 6] = [
@@ -67,19 +67,19 @@ impl Reviews {
     pub(crate) async fn evaluate(&self, context: &Context, kind: &str, mut review: Value) -> Value {
         let spec = &review["spec"];
         review["status"] = match kind {
-            "SelfSubjectReview" => return own_identity(context),
-            "SelfSubjectRulesReview" => return self.own_rules(context, &review),
-            "TokenReview" => self.token(&review).await,
-            "SelfSubjectAccessReview" => self.status(context, &context.user, spec).await,
-            _ => self.status(context, &user_of(spec), spec).await,
+            "SelfSubjectReview" => return self_subject_review(context),
+            "SelfSubjectRulesReview" => return self.self_rules_review(context, &review),
+            "TokenReview" => self.token_status(&review).await,
+            "SelfSubjectAccessReview" => self.access_status(context, &context.user, spec).await,
+            _ => self.access_status(context, &user_of(spec), spec).await,
         };
         review
     }
 
-    async fn status(&self, context: &Context, user: &UserInfo, spec: &Value) -> Value {
-        let (selectors, unread) = review_selectors::read(&spec["resourceAttributes"]);
+    async fn access_status(&self, context: &Context, user: &UserInfo, spec: &Value) -> Value {
+        let (selectors, selector_error) = review_selectors::read(&spec["resourceAttributes"]);
         let (request, decider) = (attributes_of(spec, &selectors), self.authorizer.decider());
-        let decision = decider.settle(context.deadline, || decider.authorize(user, &request)).await;
+        let decision = decider.resolve(context.deadline, || decider.authorize(user, &request)).await;
         let mut status = Map::new();
         status.insert("allowed".into(), json!(decision.allowed()));
         if decision.verdict == Verdict::Deny {
@@ -88,29 +88,29 @@ impl Reviews {
         if !decision.reason.is_empty() {
             status.insert("reason".into(), json!(decision.reason));
         }
-        let wrong: Vec<String> = decision.error.into_iter().chain(unread).collect();
-        if !wrong.is_empty() {
-            status.insert("evaluationError".into(), json!(wrong.join("; ")));
+        let errors: Vec<String> = decision.error.into_iter().chain(selector_error).collect();
+        if !errors.is_empty() {
+            status.insert("evaluationError".into(), json!(errors.join("; ")));
         }
         Value::Object(status)
     }
 
-    fn own_rules(&self, context: &Context, review: &Value) -> Value {
+    fn self_rules_review(&self, context: &Context, review: &Value) -> Value {
         let namespace = tree::text(review, &["spec", "namespace"]);
         let (mut resources, mut urls) = (Vec::new(), Vec::new());
         let Rules { rules, mut errors, incomplete } = self.authorizer.rules_for(&context.user, namespace);
         for rule in &rules {
             let value = serde_json::to_value(rule).unwrap_or_default();
-            let only = |fields: &[&str]| {
+            let pick = |fields: &[&str]| {
                 let retained =
                     fields.iter().filter_map(|field| Some(((*field).to_owned(), value.get(*field)?.clone())));
                 Value::Object(retained.collect())
             };
             if !rule.resources.is_empty() {
-                resources.push(only(&["verbs", "apiGroups", "resources", "resourceNames"]));
+                resources.push(pick(&["verbs", "apiGroups", "resources", "resourceNames"]));
             }
             if !rule.non_resource_urls.is_empty() {
-                urls.push(only(&["verbs", "nonResourceURLs"]));
+                urls.push(pick(&["verbs", "nonResourceURLs"]));
             }
         }
         let mut status = json!({"resourceRules": resources, "nonResourceRules": urls, "incomplete": incomplete});
@@ -127,14 +127,14 @@ impl Reviews {
         })
     }
 
-    async fn token(&self, review: &Value) -> Value {
+    async fn token_status(&self, review: &Value) -> Value {
         let token = tree::text(review, &["spec", "token"]);
         let audiences = tree::texts(review, &["spec", "audiences"]);
         match self.authenticator.token(token, &audiences).await {
-            Ok(proven) => {
-                let mut status = json!({"authenticated": true, "user": authenticated(proven.user)});
-                if !proven.audiences.is_empty() {
-                    status["audiences"] = json!(proven.audiences);
+            Ok(authn) => {
+                let mut status = json!({"authenticated": true, "user": add_authenticated_group(authn.user)});
+                if !authn.audiences.is_empty() {
+                    status["audiences"] = json!(authn.audiences);
                 }
                 status
             }
@@ -156,8 +156,8 @@ fn check_access(kind: &str, namespace: &str, review: &Value) -> Result<(), Statu
     if kind == "LocalSubjectAccessReview" {
         errors.extend(check_namespace(spec, namespace));
     }
-    empty_metadata(review, &Path::new("metadata"), &mut errors);
-    reject(errors)
+    check_empty_metadata(review, &Path::new("metadata"), &mut errors);
+    fail_on_errors(errors)
 }
 
 /// Errors for the parts of a local review that are outside its namespace.
@@ -171,12 +171,12 @@ fn check_namespace(spec: &Value, namespace: &str) -> ErrorList {
     let non_resource = &spec["nonResourceAttributes"];
     if !non_resource.is_null() {
         let path = Path::new("spec.nonResourceAttributes");
-        errors.push(field::invalid(&path, &go_form(non_resource), "disallowed on this kind of request"));
+        errors.push(field::invalid(&path, &go_struct(non_resource), "disallowed on this kind of request"));
     }
     errors
 }
 
-fn own_identity(context: &Context) -> Value {
+fn self_subject_review(context: &Context) -> Value {
     json!({
         "apiVersion": "authentication.k8s.io/v1",
         "kind": "SelfSubjectReview",
@@ -214,50 +214,50 @@ fn attributes_of<'a>(spec: &'a Value, selectors: &'a Selectors) -> Attributes<'a
         name: text("name"),
         ..Attributes::default()
     }
-    .selecting(selectors)
+    .with_selectors(selectors)
 }
 
 fn check_one_attribute_set(spec: &Value) -> ErrorList {
-    let (resource, path) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
-    if resource.is_null() != path.is_null() {
+    let (resource, non_resource) = (&spec["resourceAttributes"], &spec["nonResourceAttributes"]);
+    if resource.is_null() != non_resource.is_null() {
         return ErrorList::new();
     }
     let message = "exactly one of nonResourceAttributes or resourceAttributes must be specified";
-    vec![field::invalid(&Path::new("spec"), &go_form(path), message)]
+    vec![field::invalid(&Path::new("spec"), &go_struct(non_resource), message)]
 }
 
 /// The internal form of non-resource attributes, which upstream prints with Go field names.
-fn go_form(path: &Value) -> Value {
-    if path.is_null() {
+fn go_struct(non_resource: &Value) -> Value {
+    if non_resource.is_null() {
         return Value::Null;
     }
-    json!({"Path": path["path"].as_str().unwrap_or_default(), "Verb": path["verb"].as_str().unwrap_or_default()})
+    json!({"Path": non_resource["path"].as_str().unwrap_or_default(), "Verb": non_resource["verb"].as_str().unwrap_or_default()})
 }
 
-fn empty_metadata(review: &Value, path: &Path, errors: &mut ErrorList) {
+fn check_empty_metadata(review: &Value, path: &Path, errors: &mut ErrorList) {
     let Some(meta) = review["metadata"].as_object() else { return };
     let local = review["kind"] == "LocalSubjectAccessReview";
-    let filled = meta.iter().any(|(key, value)| {
+    let has_fields = meta.iter().any(|(key, value)| {
         let allowed = key == "managedFields" || key == "creationTimestamp" || (local && key == "namespace");
         !allowed && !value.is_null() && *value != json!("") && *value != json!({}) && *value != json!([])
     });
-    if filled {
+    if has_fields {
         let message = if local { "must be empty except for namespace" } else { "must be empty" };
         let kind = review["kind"].as_str().unwrap_or_default();
         let rendered = Registry::builtin().by_kind("authorization.k8s.io", "v1", kind).map(|kind| {
             let ty = kind.schema.child(kind.ty, "metadata");
-            Text::of(&review["metadata"], &kind.schema, ty).json()
+            OrderedJson::from_value(&review["metadata"], &kind.schema, ty).to_json()
         });
         let error = field::invalid(path, &review["metadata"], message);
         errors.push(match rendered {
-            Some(rendered) => error.showing(rendered),
+            Some(rendered) => error.with_formatted_value(rendered),
             None => error,
         });
     }
 }
 
 /// Upstream names neither the kind nor the object here, because the internal object has no kind.
-fn reject(errors: ErrorList) -> Result<(), Status> {
+fn fail_on_errors(errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }

@@ -24,30 +24,32 @@ pub(crate) struct TestServer {
     /// Its scheme and address.
     pub(crate) origin: String,
     /// Its CA certificate, as PEM.
-    pub(crate) authority: String,
+    pub(crate) ca_pem: String,
     requests: Arc<Mutex<Vec<Received>>>,
 }
 
 impl TestServer {
     /// Starts a server.
     pub(crate) async fn start(respond: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static) -> Self {
-        let created = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        let (certificate, key) = (created.cert.pem(), created.signing_key.serialize_pem());
+        let self_signed = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
+        let (certificate, key) = (self_signed.cert.pem(), self_signed.signing_key.serialize_pem());
         let identity = Identity::from_pem(certificate.as_bytes(), key.as_bytes()).unwrap();
         let acceptor = TlsAcceptor::from(tls::server_config(&identity, &ClientAuth::None, &["http/1.1"]).unwrap());
-        Self::open(Some(acceptor), certificate, Arc::new(respond)).await
+        Self::listen(Some(acceptor), certificate, Arc::new(respond)).await
     }
 
     /// Starts a server without TLS.
-    pub(crate) async fn plain(respond: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static) -> Self {
-        Self::open(None, String::new(), Arc::new(respond)).await
+    pub(crate) async fn start_plaintext(
+        respond: impl Fn(&str, &Received) -> (u16, String) + Send + Sync + 'static,
+    ) -> Self {
+        Self::listen(None, String::new(), Arc::new(respond)).await
     }
 
-    async fn open(acceptor: Option<TlsAcceptor>, authority: String, respond: Arc<Responder>) -> Self {
+    async fn listen(acceptor: Option<TlsAcceptor>, ca_pem: String, respond: Arc<Responder>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let scheme = if acceptor.is_some() { "https" } else { "http" };
         let origin = format!("{scheme}://{}", listener.local_addr().unwrap());
-        let server = Self { origin, authority, requests: Arc::default() };
+        let server = Self { origin, ca_pem, requests: Arc::default() };
         let (origin, requests) = (server.origin.clone(), server.requests.clone());
         tokio::spawn(async move {
             while let Ok((stream, _)) = listener.accept().await {
@@ -78,36 +80,36 @@ impl TestServer {
 async fn serve<S: AsyncRead + AsyncWrite + Unpin>(
     mut stream: BufReader<S>,
     origin: &str,
-    seen: &Mutex<Vec<Received>>,
+    received: &Mutex<Vec<Received>>,
     respond: &Responder,
 ) -> std::io::Result<()> {
     loop {
-        let (mut requests, mut length, mut line) = (Received::default(), 0, String::new());
+        let (mut request, mut length, mut line) = (Received::default(), 0, String::new());
         while stream.read_line(&mut line).await? > 2 {
             match line.split_once(": ") {
-                _ if requests.path.is_empty() => {
-                    requests.path = line.split(' ').nth(1).unwrap_or_default().to_owned();
+                _ if request.path.is_empty() => {
+                    request.path = line.split(' ').nth(1).unwrap_or_default().to_owned();
                 }
                 Some((name, value)) if name.eq_ignore_ascii_case("content-length") => {
                     length = value.trim().parse().unwrap();
                 }
                 Some((name, value)) if name.eq_ignore_ascii_case("authorization") => {
-                    requests.authorization = value.trim().to_owned();
+                    request.authorization = value.trim().to_owned();
                 }
                 _ => {}
             }
             line.clear();
         }
-        if requests.path.is_empty() {
+        if request.path.is_empty() {
             return Ok(());
         }
         let mut body = vec![0; length];
         stream.read_exact(&mut body).await?;
-        requests.body = String::from_utf8(body).unwrap();
-        seen.lock().push(requests.clone());
-        let (code, text) = respond(origin, &requests);
+        request.body = String::from_utf8(body).unwrap();
+        received.lock().push(request.clone());
+        let (code, text) = respond(origin, &request);
         let head = format!(
-            "HTTP/1.1 {code} Said\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{text}",
+            "HTTP/1.1 {code} Status\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{text}",
             text.len()
         );
         stream.write_all(head.as_bytes()).await?;

@@ -16,12 +16,12 @@ use crate::storage::codec::Codec;
 #[derive(Default)]
 pub(crate) struct Objects {
     objects: RwLock<BTreeMap<(String, String, String), Arc<Stored>>>,
-    edition: AtomicU64,
+    snapshot_id: AtomicU64,
 }
 
 impl Objects {
     /// A reader of these objects; each names its kind.
-    pub(crate) fn of(objects: impl IntoIterator<Item = Value>) -> Arc<Self> {
+    pub(crate) fn new(objects: impl IntoIterator<Item = Value>) -> Arc<Self> {
         let reader = Arc::new(Self::default());
         objects.into_iter().for_each(|object| reader.put(object));
         reader
@@ -35,9 +35,9 @@ impl Objects {
         let mut objects = self.objects.write();
         let revision = i64::try_from(objects.len()).unwrap() + 1;
         let key = format!("/registry/{}/{namespace}/{name}", kind.storage);
-        let stored = Codec::new(kind.clone()).make(&key, &object, revision, None);
+        let stored = Codec::new(kind.clone()).build(&key, &object, revision, None);
         objects.insert((kind.plural.clone(), namespace, name), Arc::new(stored));
-        self.edition.fetch_add(1, Ordering::Relaxed);
+        self.snapshot_id.fetch_add(1, Ordering::Relaxed);
     }
 }
 
@@ -48,24 +48,24 @@ impl Reader for Objects {
 
     fn list(&self, kind: &Kind, namespace: Option<&str>) -> Vec<Arc<Stored>> {
         let objects = self.objects.read();
-        let of_kind =
+        let matching =
             objects.iter().filter(|((plural, ns, _), _)| *plural == kind.plural && namespace.is_none_or(|n| n == ns));
-        of_kind.map(|(_, stored)| stored.clone()).collect()
+        matching.map(|(_, stored)| stored.clone()).collect()
     }
 
-    fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
+    fn list_on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
         self.list(kind, namespace).into_iter().filter(|stored| stored.field("spec.nodeName") == node).collect()
     }
 
-    fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
+    fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
         let kind = Registry::builtin().by_resource("discovery.k8s.io", "v1", "endpointslices").unwrap();
         let mut slices = self.list(&kind, Some(namespace));
         slices.retain(|slice| slice.label("kubernetes.io/service-name") == Some(service));
         slices
     }
 
-    fn edition(&self, _kind: &Kind) -> u64 {
-        self.edition.load(Ordering::Relaxed)
+    fn snapshot_id(&self, _kind: &Kind) -> u64 {
+        self.snapshot_id.load(Ordering::Relaxed)
     }
 
     fn synced(&self) -> bool {

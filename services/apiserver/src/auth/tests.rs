@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 use trireme_kinds::Registry;
 
-use super::authorizer::{Decider, Link, Member};
+use super::authorizer::{Decider, Mode, NamedAuthorizer};
 use super::node::NodeAuthorizer;
 use super::rbac::{GROUP, Rbac};
 use super::testing::Objects;
@@ -17,8 +17,8 @@ fn authorizer(objects: &Arc<Objects>) -> Decider {
     let registry = Registry::builtin();
     let node = NodeAuthorizer::new(reader.clone(), registry, policy::node_rules());
     let rbac = Arc::new(Rbac::new(reader, registry).unwrap());
-    let link = |name: &str, member| Link { name: name.to_owned(), member };
-    let chain = vec![link("node", Member::Node(Arc::new(node))), link("rbac", Member::Rbac(rbac.clone()))];
+    let link = |name: &str, member| NamedAuthorizer { name: name.to_owned(), mode: member };
+    let chain = vec![link("node", Mode::Node(Arc::new(node))), link("rbac", Mode::Rbac(rbac.clone()))];
     Authorizer::new(chain, rbac).decider()
 }
 
@@ -43,7 +43,7 @@ fn binding(role: &str, subject: Value) -> Value {
 #[test]
 fn role_binding_applies_in_its_namespace_with_a_reason() {
     let rules = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]);
-    let objects = Objects::of([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
+    let objects = Objects::new([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
     let authorizer = authorizer(&objects);
     let alice = UserInfo::new("alice", &[]);
     let get = Attributes::resource("get", "", "pods").named("ns", "x");
@@ -60,14 +60,14 @@ fn role_binding_applies_in_its_namespace_with_a_reason() {
 
 #[test]
 fn cluster_role_binding_cannot_grant_a_role() {
-    let mut everywhere = binding("r", json!({"kind": "User", "name": "alice"}));
-    everywhere["kind"] = json!("ClusterRoleBinding");
-    everywhere["metadata"] = json!({"name": "b"});
+    let mut cluster_binding = binding("r", json!({"kind": "User", "name": "alice"}));
+    cluster_binding["kind"] = json!("ClusterRoleBinding");
+    cluster_binding["metadata"] = json!({"name": "b"});
     let rules = json!([{"verbs": ["*"], "apiGroups": ["*"], "resources": ["*"]}]);
     let mut same_name = role("r", rules.clone());
     same_name["kind"] = json!("ClusterRole");
     same_name["metadata"] = json!({"name": "r"});
-    let authorizer = authorizer(&Objects::of([role("r", rules), same_name, everywhere]));
+    let authorizer = authorizer(&Objects::new([role("r", rules), same_name, cluster_binding]));
     let alice = UserInfo::new("alice", &[]);
     for namespace in ["ns", ""] {
         let get = Attributes::resource("get", "", "pods").named(namespace, "x");
@@ -79,7 +79,7 @@ fn cluster_role_binding_cannot_grant_a_role() {
 
 #[test]
 fn new_role_applies_immediately() {
-    let objects = Objects::of([binding("r", json!({"kind": "ServiceAccount", "name": "sa"}))]);
+    let objects = Objects::new([binding("r", json!({"kind": "ServiceAccount", "name": "sa"}))]);
     let authorizer = authorizer(&objects);
     let account = UserInfo::new("system:serviceaccount:ns:sa", &[]);
     let get = Attributes::resource("get", "", "pods").named("ns", "x");
@@ -91,21 +91,21 @@ fn new_role_applies_immediately() {
 
 #[test]
 fn default_roles_cover_the_components() {
-    let objects = Objects::of(policy_objects());
+    let objects = Objects::new(policy_objects());
     let authorizer = authorizer(&objects);
-    let request = |user: &UserInfo, verb: &str, group: &str, resource: &str| {
+    let is_allowed = |user: &UserInfo, verb: &str, group: &str, resource: &str| {
         authorizer.authorize(user, &Attributes::resource(verb, group, resource).named("ns", "x")).allowed()
     };
     let scheduler = UserInfo::new("system:kube-scheduler", &["system:authenticated"]);
-    assert!(request(&scheduler, "list", "", "nodes"));
-    assert!(!request(&scheduler, "delete", "", "nodes"));
+    assert!(is_allowed(&scheduler, "list", "", "nodes"));
+    assert!(!is_allowed(&scheduler, "delete", "", "nodes"));
     let binding = Attributes { subresource: "binding", ..Attributes::resource("create", "", "pods").named("ns", "x") };
     assert!(authorizer.authorize(&scheduler, &binding).allowed());
     let deployments = UserInfo::new("system:serviceaccount:kube-system:deployment-controller", &[]);
-    assert!(request(&deployments, "create", "apps", "replicasets"));
+    assert!(is_allowed(&deployments, "create", "apps", "replicasets"));
     let anonymous = UserInfo::anonymous();
     assert!(authorizer.authorize(&anonymous, &Attributes::path("get", "/readyz")).allowed());
-    assert!(!request(&anonymous, "list", "", "pods"));
+    assert!(!is_allowed(&anonymous, "list", "", "pods"));
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn roles_aggregate_without_a_controller() {
     grant["roleRef"]["kind"] = json!("ClusterRole");
     grant["roleRef"]["name"] = json!("admin");
     objects.push(grant);
-    let authorizer = authorizer(&Objects::of(objects));
+    let authorizer = authorizer(&Objects::new(objects));
     let alice = UserInfo::new("alice", &[]);
     // admin ← edit ← view
     assert!(authorizer.authorize(&alice, &Attributes::resource("get", "", "configmaps").named("ns", "x")).allowed());
@@ -131,7 +131,7 @@ fn node_may_read_objects_its_pods_reference() {
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "ns"},
         "spec": {"nodeName": "n1", "serviceAccountName": "sa", "volumes": [{"name": "v", "secret": {"secretName": "s"}}]},
     });
-    let authorizer = authorizer(&Objects::of([pod]));
+    let authorizer = authorizer(&Objects::new([pod]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
     let secret = Attributes::resource("get", "", "secrets").named("ns", "s");
     assert!(authorizer.authorize(&node("n1"), &secret).allowed());
@@ -141,8 +141,11 @@ fn node_may_read_objects_its_pods_reference() {
         Attributes { subresource: "token", ..Attributes::resource("create", "", "serviceaccounts").named("ns", "sa") };
     assert!(authorizer.authorize(&node("n1"), &token).allowed());
     assert!(!authorizer.authorize(&node("n2"), &token).allowed());
-    let own = Attributes::resource("get", "", "nodes").named("", "n1");
-    assert!(authorizer.authorize(&node("n1"), &own).allowed() && !authorizer.authorize(&node("n2"), &own).allowed());
+    let get_node = Attributes::resource("get", "", "nodes").named("", "n1");
+    assert!(
+        authorizer.authorize(&node("n1"), &get_node).allowed()
+            && !authorizer.authorize(&node("n2"), &get_node).allowed()
+    );
 }
 
 #[test]
@@ -158,16 +161,19 @@ fn node_may_read_objects_its_volumes_reference() {
             "csi": {"driver": "d", "nodeStageSecretRef": {"namespace": "other", "name": "s"}},
         },
     });
-    let authorizer = authorizer(&Objects::of([pod, volume]));
+    let authorizer = authorizer(&Objects::new([pod, volume]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
-    let may = |node: &UserInfo, resource: &'static str, namespace: &str, name: &str| {
+    let can_get = |node: &UserInfo, resource: &'static str, namespace: &str, name: &str| {
         authorizer.authorize(node, &Attributes::resource("get", "", resource).named(namespace, name)).allowed()
     };
-    let (own, other) = (node("n1"), node("n2"));
-    assert!(may(&own, "persistentvolumeclaims", "ns", "p-v") && !may(&other, "persistentvolumeclaims", "ns", "p-v"));
-    assert!(may(&own, "persistentvolumes", "", "pv") && !may(&other, "persistentvolumes", "", "pv"));
-    assert!(may(&own, "secrets", "other", "s") && !may(&other, "secrets", "other", "s"));
-    assert!(!may(&own, "secrets", "ns", "s") && !may(&own, "secrets", "other", "d"));
+    let (owner, other) = (node("n1"), node("n2"));
+    assert!(
+        can_get(&owner, "persistentvolumeclaims", "ns", "p-v")
+            && !can_get(&other, "persistentvolumeclaims", "ns", "p-v")
+    );
+    assert!(can_get(&owner, "persistentvolumes", "", "pv") && !can_get(&other, "persistentvolumes", "", "pv"));
+    assert!(can_get(&owner, "secrets", "other", "s") && !can_get(&other, "secrets", "other", "s"));
+    assert!(!can_get(&owner, "secrets", "ns", "s") && !can_get(&owner, "secrets", "other", "d"));
 }
 
 #[test]
@@ -176,23 +182,23 @@ fn node_may_read_its_own_certificate_requests() {
         "apiVersion": "certificates.k8s.io/v1", "kind": "PodCertificateRequest",
         "metadata": {"name": "r", "namespace": "ns"}, "spec": {"nodeName": "n1"},
     });
-    let authorizer = authorizer(&Objects::of([request]));
+    let authorizer = authorizer(&Objects::new([request]));
     let node = |name: &str| UserInfo::new(format!("system:node:{name}"), &["system:nodes"]);
-    let requested = |verb: &'static str| Attributes::resource(verb, "certificates.k8s.io", "podcertificaterequests");
-    let get = requested("get").named("ns", "r");
+    let request = |verb: &'static str| Attributes::resource(verb, "certificates.k8s.io", "podcertificaterequests");
+    let get = request("get").named("ns", "r");
     assert!(authorizer.authorize(&node("n1"), &get).allowed() && !authorizer.authorize(&node("n2"), &get).allowed());
-    let rejected = authorizer.authorize(&node("n1"), &requested("list"));
+    let rejected = authorizer.authorize(&node("n1"), &request("list"));
     assert!(!rejected.allowed());
     assert_eq!(rejected.reason, "node: can only list/watch podcertificaterequests with nodeName field selector");
-    let own = Attributes { subresource: "status", ..requested("update").named("ns", "r") };
-    assert!(!authorizer.authorize(&node("n1"), &own).allowed());
-    assert!(authorizer.authorize(&node("n1"), &requested("create").named("ns", "")).allowed());
+    let update_status = Attributes { subresource: "status", ..request("update").named("ns", "r") };
+    assert!(!authorizer.authorize(&node("n1"), &update_status).allowed());
+    assert!(authorizer.authorize(&node("n1"), &request("create").named("ns", "")).allowed());
 }
 
 #[test]
 fn prevents_privilege_escalation() {
     let rules = json!([{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]);
-    let objects = Objects::of([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
+    let objects = Objects::new([role("r", rules), binding("r", json!({"kind": "User", "name": "alice"}))]);
     let authorizer = authorizer(&objects);
     let alice = UserInfo::new("alice", &["g"]);
     let write = |verbs: Value| {
@@ -216,15 +222,15 @@ fn prevents_privilege_escalation() {
 
 #[test]
 fn impersonation_requires_permission() {
-    let authorizer = authorizer(&Objects::of([]));
+    let authorizer = authorizer(&Objects::new([]));
     let headers =
         [("Impersonate-User".to_owned(), "bob".to_owned()), ("Impersonate-Group".to_owned(), "devs".to_owned())];
-    let requested = Attributes::resource("get", "", "pods").named("ns", "x");
+    let request = Attributes::resource("get", "", "pods").named("ns", "x");
     let admin = UserInfo::new("admin", &["system:masters"]);
-    let bob = impersonation::apply(&authorizer, &admin, &requested, &headers).unwrap().unwrap();
+    let bob = impersonation::apply(&authorizer, &admin, &request, &headers).unwrap().unwrap();
     assert_eq!(bob.user, UserInfo::new("bob", &["devs", "system:authenticated"]));
     assert_eq!(bob.constraint, "impersonate:user-info");
-    assert_eq!(impersonation::apply(&authorizer, &admin, &requested, &[]), Ok(None));
-    let rejected = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &requested, &headers).unwrap_err();
+    assert_eq!(impersonation::apply(&authorizer, &admin, &request, &[]), Ok(None));
+    let rejected = impersonation::apply(&authorizer, &UserInfo::new("eve", &[]), &request, &headers).unwrap_err();
     assert_eq!(rejected.code, 403);
 }

@@ -26,7 +26,7 @@ impl TokenFile {
             }
             let fields = split_csv(line);
             let [token, name, uid, rest @ ..] = fields.as_slice() else {
-                return Err(format!("line {} has {} columns of at least 3", number + 1, fields.len()));
+                return Err(format!("line {} has {} columns, expected at least 3", number + 1, fields.len()));
             };
             if token.is_empty() {
                 return Err(format!("line {} has an empty token", number + 1));
@@ -50,16 +50,16 @@ impl TokenFile {
 
 /// One line of RFC 4180 without line breaks inside fields.
 fn split_csv(line: &str) -> Vec<String> {
-    let (mut fields, mut field, mut inside) = (Vec::new(), String::new(), false);
+    let (mut fields, mut field, mut in_quotes) = (Vec::new(), String::new(), false);
     let mut chars = line.trim_end_matches('\r').chars().peekable();
     while let Some(c) = chars.next() {
         match c {
-            '"' if inside && chars.peek() == Some(&'"') => {
+            '"' if in_quotes && chars.peek() == Some(&'"') => {
                 chars.next();
                 field.push('"');
             }
-            '"' => inside = !inside,
-            ',' if !inside => fields.push(std::mem::take(&mut field).trim().to_owned()),
+            '"' => in_quotes = !in_quotes,
+            ',' if !in_quotes => fields.push(std::mem::take(&mut field).trim().to_owned()),
             c => field.push(c),
         }
     }

@@ -10,23 +10,23 @@ use tokio::time::Instant;
 use super::remote::{AuthResult, RemoteAuthenticator};
 use crate::contract::{Authenticated, UserInfo};
 use crate::webhooks::client::TIMEOUT;
-use crate::webhooks::{Remote, RetryPolicy, verdict};
+use crate::webhooks::{RemoteWebhook, RetryPolicy, review_status};
 
 /// The token authentication webhook.
 pub(crate) struct TokenWebhook {
     /// The webhook's endpoint.
-    pub(crate) remote: Remote,
+    pub(crate) remote: RemoteWebhook,
     /// The TokenReview version to send.
     pub(crate) version: String,
     /// The API server's own audiences, which are assumed if the webhook returns none.
     pub(crate) audiences: Vec<String>,
     /// The initial retry backoff.
-    pub(crate) pause: Duration,
+    pub(crate) initial_backoff: Duration,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Verdict {
+struct ReviewStatus {
     authenticated: bool,
     user: UserInfo,
     audiences: Vec<String>,
@@ -43,20 +43,22 @@ impl RemoteAuthenticator for TokenWebhook {
             "spec": {"token": token, "audiences": audiences},
             "status": {"user": {}},
         });
-        let retry = RetryPolicy { once: TIMEOUT, pause: self.pause, always: false };
+        let retry =
+            RetryPolicy { attempt_timeout: TIMEOUT, initial_backoff: self.initial_backoff, retry_all_errors: false };
         let response = self.remote.call(review.to_string().into(), Instant::now() + TIMEOUT, &retry).await;
-        let verdict: Verdict = response.and_then(|body| verdict("TokenReview", &body)).inspect_err(|reason| {
-            tracing::error!(%reason, "token authentication webhook failed");
-        })?;
-        let accepted = if verdict.audiences.is_empty() { &self.audiences } else { &verdict.audiences };
+        let status: ReviewStatus =
+            response.and_then(|body| review_status("TokenReview", &body)).inspect_err(|reason| {
+                tracing::error!(%reason, "token authentication webhook failed");
+            })?;
+        let accepted = if status.audiences.is_empty() { &self.audiences } else { &status.audiences };
         let audiences: Vec<String> = audiences.iter().filter(|audience| accepted.contains(audience)).cloned().collect();
         if audiences.is_empty() {
             return Ok(None);
         }
-        match verdict {
-            Verdict { authenticated: true, user, .. } => Ok(Some(Authenticated { user, audiences })),
-            Verdict { error, .. } if error.is_empty() => Ok(None),
-            Verdict { error, .. } => Err(error),
+        match status {
+            ReviewStatus { authenticated: true, user, .. } => Ok(Some(Authenticated { user, audiences })),
+            ReviewStatus { error, .. } if error.is_empty() => Ok(None),
+            ReviewStatus { error, .. } => Err(error),
         }
     }
 }
@@ -66,14 +68,14 @@ mod tests {
     use super::*;
     use crate::auth::testing::Objects;
     use crate::webhooks::Clients;
-    use crate::webhooks::testing::Loopback;
+    use crate::webhooks::testing::TestWebhook;
 
-    async fn authenticate(server: &Loopback, token: &str) -> AuthResult {
+    async fn authenticate(server: &TestWebhook, token: &str) -> AuthResult {
         let webhook = TokenWebhook {
-            remote: Remote::load(&Clients::new(Objects::of([])), &server.kubeconfig()).unwrap(),
+            remote: RemoteWebhook::load(&Clients::new(Objects::new([])), &server.kubeconfig()).unwrap(),
             version: "v1".to_owned(),
             audiences: vec!["api".to_owned()],
-            pause: Duration::from_millis(1),
+            initial_backoff: Duration::from_millis(1),
         };
         webhook.authenticate_token(token, &["api".to_owned(), "other".to_owned()]).await
     }
@@ -81,7 +83,7 @@ mod tests {
     /// The exchange from the webhook token authentication documentation.
     #[tokio::test]
     async fn webhook_authenticates_tokens() {
-        let server = Loopback::start(|review| {
+        let server = TestWebhook::start(|review| {
             let user =
                 json!({"username": "jane@example.com", "uid": "42", "groups": ["developers"], "extra": {"a": ["b"]}});
             let status = match review["spec"]["token"].as_str().unwrap() {
@@ -113,7 +115,8 @@ mod tests {
     #[tokio::test]
     async fn transient_errors_have_limited_retries() {
         let server =
-            Loopback::start(|review| (if review["spec"]["token"] == "forbidden" { 403 } else { 500 }, json!({}))).await;
+            TestWebhook::start(|review| (if review["spec"]["token"] == "forbidden" { 403 } else { 500 }, json!({})))
+                .await;
         assert!(authenticate(&server, "any").await.is_err());
         assert_eq!(server.received().len(), 5);
         assert!(authenticate(&server, "forbidden").await.is_err());

@@ -13,10 +13,10 @@ use trireme_machinery::field;
 use trireme_machinery::path::Path;
 
 use super::attributes::{Attributes, Decision, Verdict};
-use super::configuration::Hook;
+use super::configuration::WebhookConfiguration;
 use crate::contract::UserInfo;
 use crate::lookup_cache::{Digest, LookupCache, digest};
-use crate::webhooks::{Clients, Remote, RetryPolicy, verdict};
+use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
 
 pub(super) use conditions::Conditions;
 use review::Version;
@@ -31,7 +31,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 /// The webhook authorizer.
 pub(crate) struct Webhook {
     name: String,
-    remote: Remote,
+    remote: RemoteWebhook,
     version: Version,
     retry: RetryPolicy,
     /// The verdict when the call fails.
@@ -47,28 +47,33 @@ pub(crate) struct ReviewRequest {
     spec: Value,
     /// The cache key.
     pub(super) key: Digest,
-    is_short: bool,
+    is_cacheable: bool,
 }
 
 // === impl Webhook ===
 
 impl Webhook {
     /// The webhook that a configuration describes.
-    pub(crate) fn new(name: &str, hook: &Hook, clients: &Clients) -> Result<Self, String> {
-        let version = Version::of(&hook.subject_access_review_version)?;
-        let kubeconfig = hook.connection_info.kube_config_file.as_deref().ok_or("the webhook has no kubeConfigFile")?;
-        let conditions = Conditions::read(hook.conditions(), &Path::nil());
-        let cache_ttl = |counts: bool, ttl: Duration| if counts { ttl } else { Duration::ZERO };
+    pub(crate) fn new(name: &str, config: &WebhookConfiguration, clients: &Clients) -> Result<Self, String> {
+        let version = Version::parse(&config.subject_access_review_version)?;
+        let kubeconfig =
+            config.connection_info.kube_config_file.as_deref().ok_or("the webhook has no kubeConfigFile")?;
+        let conditions = Conditions::read(config.conditions(), &Path::nil());
+        let cache_ttl = |enabled: bool, ttl: Duration| if enabled { ttl } else { Duration::ZERO };
         Ok(Self {
             name: name.to_owned(),
-            remote: Remote::load(clients, kubeconfig)?,
+            remote: RemoteWebhook::load(clients, kubeconfig)?,
             version,
-            retry: RetryPolicy { once: hook.timeout.time(), pause: INITIAL_BACKOFF, always: false },
-            failure_verdict: if hook.failure_policy == "Deny" { Verdict::Deny } else { Verdict::NoOpinion },
+            retry: RetryPolicy {
+                attempt_timeout: config.timeout.to_duration(),
+                initial_backoff: INITIAL_BACKOFF,
+                retry_all_errors: false,
+            },
+            failure_verdict: if config.failure_policy == "Deny" { Verdict::Deny } else { Verdict::NoOpinion },
             conditions: conditions.map_err(|errors| field::aggregate(&errors))?,
             ttls: [
-                cache_ttl(hook.cache_authorized_requests, hook.authorized_ttl.time()),
-                cache_ttl(hook.cache_unauthorized_requests, hook.unauthorized_ttl.time()),
+                cache_ttl(config.cache_authorized_requests, config.authorized_ttl.to_duration()),
+                cache_ttl(config.cache_unauthorized_requests, config.unauthorized_ttl.to_duration()),
             ],
             cache: LookupCache::new(MAX_CACHED),
         })
@@ -81,17 +86,17 @@ impl Webhook {
         attributes: &Attributes<'_>,
     ) -> Result<ReviewRequest, Decision> {
         if !self.conditions.is_empty() {
-            match self.conditions.hold(&review::spec(user, attributes, true)) {
+            match self.conditions.matches(&review::spec(user, attributes, true)) {
                 Ok(true) => {}
                 Ok(false) => return Err(Decision::no_opinion("")),
-                Err(reason) => return Err(self.failed(reason)),
+                Err(reason) => return Err(self.failure_decision(reason)),
             }
         }
         let spec = review::spec(user, attributes, false);
         let a = attributes;
         let fields = [a.namespace, a.verb, a.group, a.version, a.resource, a.subresource, a.name, a.path];
-        let is_short = fields.iter().map(|text| text.len()).sum::<usize>() < MAX_CACHED_ATTRIBUTE_BYTES;
-        Ok(ReviewRequest { key: digest(&spec.to_string()), spec, is_short })
+        let is_cacheable = fields.iter().map(|text| text.len()).sum::<usize>() < MAX_CACHED_ATTRIBUTE_BYTES;
+        Ok(ReviewRequest { key: digest(&spec.to_string()), spec, is_cacheable })
     }
 
     /// The cached decision, if it has not expired.
@@ -104,7 +109,7 @@ impl Webhook {
         let started = Instant::now();
         let review = self.version.review(&request.spec).to_string();
         let response = self.remote.call(review.into(), deadline, &self.retry).await;
-        let response = response.and_then(|body| verdict::<review::Status>("SubjectAccessReview", &body));
+        let response = response.and_then(|body| review_status::<review::Status>("SubjectAccessReview", &body));
         let result = match &response {
             Ok(_) => "success",
             Err(_) if Instant::now() >= deadline => "canceled",
@@ -123,19 +128,19 @@ impl Webhook {
                     metrics::counter!("apiserver_authorization_webhook_evaluations_fail_open_total", &labels)
                         .increment(1);
                 }
-                return self.failed(reason);
+                return self.failure_decision(reason);
             }
         };
-        let [yes, other] = self.ttls;
-        let cache_ttl = if response.allowed { yes } else { other };
+        let [authorized_ttl, unauthorized_ttl] = self.ttls;
+        let cache_ttl = if response.allowed { authorized_ttl } else { unauthorized_ttl };
         let decision = response.decision();
-        if request.is_short {
+        if request.is_cacheable {
             self.cache.put(request.key, decision.clone(), cache_ttl);
         }
         decision
     }
 
-    fn failed(&self, reason: String) -> Decision {
+    fn failure_decision(&self, reason: String) -> Decision {
         Decision { verdict: self.failure_verdict, reason: String::new(), error: Some(reason) }
     }
 }

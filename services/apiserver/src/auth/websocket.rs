@@ -1,5 +1,5 @@
-//! Bearer tokens of browsers. They cannot set `Authorization` on a WebSocket, so they offer the token as the subprotocol
-//! `base64url.bearer.authorization.k8s.io.<token>`.
+//! Bearer tokens of browsers. They cannot set `Authorization` on a WebSocket, so they offer the token as the
+//! subprotocol `base64url.bearer.authorization.k8s.io.<token>`.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -10,8 +10,8 @@ use http::header::{HeaderValue, SEC_WEBSOCKET_PROTOCOL};
 const PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// Whether an offered protocol is a token.
-pub(crate) fn is_token(offer: &str) -> bool {
-    offer.starts_with(PREFIX)
+pub(crate) fn is_token(protocol: &str) -> bool {
+    protocol.starts_with(PREFIX)
 }
 
 /// The token among a client's offered protocols. `offered` holds the header values.
@@ -35,11 +35,11 @@ pub(super) fn token(offered: &[String]) -> Result<Option<String>, &'static str> 
 }
 
 /// Removes the token from the offered protocols, so that no backend sees it.
-pub(crate) fn forget_token(headers: &mut HeaderMap) {
+pub(crate) fn strip_token(headers: &mut HeaderMap) {
     let values = headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().filter_map(|value| value.to_str().ok());
     let offered: Vec<String> =
         values.flat_map(|value| value.split(',')).map(|protocol| protocol.trim().to_owned()).collect();
-    let others: Vec<&str> = offered.iter().map(String::as_str).filter(|offer| !is_token(offer)).collect();
+    let others: Vec<&str> = offered.iter().map(String::as_str).filter(|protocol| !is_token(protocol)).collect();
     if others.len() == offered.len() {
         return;
     }
@@ -57,17 +57,20 @@ mod tests {
 
     /// The cases of upstream's `TestAuthenticateRequest…`; `dG9rZW4` is `token`.
     #[test]
-    fn the_token_is_one_of_the_protocols() {
-        let own = format!("{PREFIX}dG9rZW4");
+    fn extracts_token_from_protocols() {
+        let token_protocol = format!("{PREFIX}dG9rZW4");
         let found = |offered: &[&str]| token(&offered.iter().map(|value| (*value).to_owned()).collect::<Vec<_>>());
         assert_eq!(found(&[]), Ok(None));
         assert_eq!(found(&["a, b"]), Ok(None));
-        assert_eq!(found(&[&own, "a"]), Ok(Some("token".to_owned())));
-        assert_eq!(found(&[&format!("a,{own}")]), Ok(Some("token".to_owned())));
-        assert_eq!(found(&[&own]), Err("missing additional subprotocol"));
-        assert_eq!(found(&[&own, &own, "a"]), Err("multiple base64.bearer.authorization tokens specified"));
-        assert!(found(&[&format!("{PREFIX}dG9rZW4="), "a"]).is_err(), "it has padding");
-        assert!(found(&[&format!("{PREFIX}gIA"), "a"]).is_err(), "it is no text");
+        assert_eq!(found(&[&token_protocol, "a"]), Ok(Some("token".to_owned())));
+        assert_eq!(found(&[&format!("a,{token_protocol}")]), Ok(Some("token".to_owned())));
+        assert_eq!(found(&[&token_protocol]), Err("missing additional subprotocol"));
+        assert_eq!(
+            found(&[&token_protocol, &token_protocol, "a"]),
+            Err("multiple base64.bearer.authorization tokens specified")
+        );
+        assert!(found(&[&format!("{PREFIX}dG9rZW4="), "a"]).is_err(), "padding is rejected");
+        assert!(found(&[&format!("{PREFIX}gIA"), "a"]).is_err(), "invalid UTF-8 is rejected");
     }
 
     #[test]
@@ -76,7 +79,7 @@ mod tests {
         for value in [format!("a, {PREFIX}dG9rZW4"), "b".to_owned()] {
             headers.append(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_str(&value).unwrap());
         }
-        forget_token(&mut headers);
+        strip_token(&mut headers);
         assert_eq!(headers.get_all(SEC_WEBSOCKET_PROTOCOL).iter().collect::<Vec<_>>(), ["a,b"]);
     }
 }

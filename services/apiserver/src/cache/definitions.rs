@@ -27,17 +27,17 @@ type Change = (String, Option<Arc<Slot>>);
 pub(super) struct Definitions {
     builtin: Arc<Registry>,
     /// The kinds that each CRD defines.
-    defined: HashMap<Arc<str>, Known>,
+    crds: HashMap<Arc<str>, TrackedCrd>,
     /// The slots to publish next.
     next: Slots,
     slots: Arc<ArcSwap<Slots>>,
     kinds: Arc<ArcSwap<Registry>>,
     /// Values of kinds that have no CRD.
-    pub(super) strays: BTreeMap<Box<str>, KeyValue>,
+    pub(super) orphans: BTreeMap<Box<str>, KeyValue>,
 }
 
 /// A CRD that has been processed.
-struct Known {
+struct TrackedCrd {
     revision: i64,
     state: State,
     terminating: bool,
@@ -56,7 +56,7 @@ struct State {
 // === impl State ===
 
 impl State {
-    fn of(definition: &Value) -> Self {
+    fn from_crd(definition: &Value) -> Self {
         Self {
             uid: meta::uid(definition).into(),
             generation: meta::generation(definition),
@@ -76,61 +76,61 @@ impl Definitions {
         slots: Arc<ArcSwap<Slots>>,
         kinds: Arc<ArcSwap<Registry>>,
     ) -> Self {
-        Self { builtin, defined: HashMap::new(), next: builtin_slots, slots, kinds, strays: BTreeMap::new() }
+        Self { builtin, crds: HashMap::new(), next: builtin_slots, slots, kinds, orphans: BTreeMap::new() }
     }
 
     /// Applies the current set of CRDs. Returns `None` if the served kinds are unchanged.
     pub(super) fn update<'a>(&mut self, definitions: impl Iterator<Item = &'a Arc<Stored>>) -> Option<Vec<Change>> {
-        let mut kinds_differ = false;
-        let (mut changes, mut before) = (Vec::new(), std::mem::take(&mut self.defined));
+        let mut kinds_changed = false;
+        let (mut changes, mut previous) = (Vec::new(), std::mem::take(&mut self.crds));
         for stored in definitions {
-            if let Some(known) = take_if(&mut before, &stored.key, |known| known.revision == stored.revision) {
-                self.defined.insert(stored.key.clone(), known);
+            if let Some(crd) = take_if(&mut previous, &stored.key, |crd| crd.revision == stored.revision) {
+                self.crds.insert(stored.key.clone(), crd);
                 continue;
             }
             let definition = stored.value();
-            let (revision, state) = (stored.revision, State::of(&definition));
+            let (revision, state) = (stored.revision, State::from_crd(&definition));
             let terminating = meta::is_deleting(&definition);
-            if let Some(mut known) = take_if(&mut before, &stored.key, |known| known.state == state) {
+            if let Some(mut crd) = take_if(&mut previous, &stored.key, |crd| crd.state == state) {
                 // Keep the slot, so that watchers see the objects being deleted.
-                if known.terminating != terminating {
-                    known.defined = custom::define(&definition);
-                    kinds_differ = true;
+                if crd.terminating != terminating {
+                    crd.defined = custom::define(&definition);
+                    kinds_changed = true;
                 }
-                self.defined.insert(stored.key.clone(), Known { revision, terminating, ..known });
+                self.crds.insert(stored.key.clone(), TrackedCrd { revision, terminating, ..crd });
                 continue;
             }
             let defined = custom::define(&definition);
             if let Some(defined) = &defined {
-                let slot = Arc::new(Slot::new(Codec::of(defined)));
+                let slot = Arc::new(Slot::new(Codec::for_crd(defined)));
                 self.next.insert(defined.stored.storage.clone(), slot.clone());
                 changes.push((defined.stored.storage.clone(), Some(slot)));
             }
-            self.defined.insert(stored.key.clone(), Known { revision, state, terminating, defined });
+            self.crds.insert(stored.key.clone(), TrackedCrd { revision, state, terminating, defined });
         }
         // The remaining CRDs were deleted or now define something else.
-        for defined in before.into_values().filter_map(|known| known.defined) {
+        for defined in previous.into_values().filter_map(|crd| crd.defined) {
             let name = &defined.stored.storage;
             if !changes.iter().any(|(changed, _)| changed == name) {
                 self.next.remove(name);
                 changes.push((name.clone(), None));
             }
         }
-        (kinds_differ || !changes.is_empty()).then_some(changes)
+        (kinds_changed || !changes.is_empty()).then_some(changes)
     }
 
     /// Takes the values under a prefix that were waiting for their CRD.
-    pub(super) fn take(&mut self, prefix: &str) -> Vec<KeyValue> {
-        let from = self.strays.range(Box::from(prefix)..);
-        let below: Vec<Box<str>> =
+    pub(super) fn take_orphans(&mut self, prefix: &str) -> Vec<KeyValue> {
+        let from = self.orphans.range(Box::from(prefix)..);
+        let keys: Vec<Box<str>> =
             from.take_while(|(key, _)| key.starts_with(prefix)).map(|(key, _)| key.clone()).collect();
-        below.iter().filter_map(|key| self.strays.remove(key)).collect()
+        keys.iter().filter_map(|key| self.orphans.remove(key)).collect()
     }
 
     /// Publishes the slots before the kinds, so that every visible kind has a slot.
     pub(super) fn publish(&self) {
         let mut kinds = Registry::clone(&self.builtin);
-        let defined = self.defined.values().filter_map(|known| known.defined.as_ref());
+        let defined = self.crds.values().filter_map(|crd| crd.defined.as_ref());
         let mut served: Vec<_> = defined.flat_map(|defined| &defined.served).collect();
         served.sort_by_key(|kind| (kind.group.clone(), kind.plural.clone(), kind.version.clone()));
         served.into_iter().for_each(|kind| kinds.insert(kind.clone()));
@@ -140,6 +140,10 @@ impl Definitions {
 }
 
 /// Removes and returns a CRD if it satisfies the predicate.
-fn take_if(known: &mut HashMap<Arc<str>, Known>, key: &str, is: impl FnOnce(&Known) -> bool) -> Option<Known> {
-    if known.get(key).is_some_and(is) { known.remove(key) } else { None }
+fn take_if(
+    crds: &mut HashMap<Arc<str>, TrackedCrd>,
+    key: &str,
+    predicate: impl FnOnce(&TrackedCrd) -> bool,
+) -> Option<TrackedCrd> {
+    if crds.get(key).is_some_and(predicate) { crds.remove(key) } else { None }
 }

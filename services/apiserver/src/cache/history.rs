@@ -24,7 +24,7 @@ pub(super) struct History {
     bytes: usize,
     floor: i64,
     /// The newest event's revision at each of the latest sweeps, oldest first.
-    swept: [i64; RETAINED_SWEEPS],
+    sweep_marks: [i64; RETAINED_SWEEPS],
 }
 
 impl History {
@@ -53,8 +53,8 @@ impl History {
     /// Drops old events, so that deleted objects do not stay in memory once a resource is idle.
     pub(super) fn sweep(&mut self) {
         let newest = self.events.back().map_or(0, |event| event.revision);
-        let expired = std::mem::replace(&mut self.swept[0], newest);
-        self.swept.rotate_left(1);
+        let expired = std::mem::replace(&mut self.sweep_marks[0], newest);
+        self.sweep_marks.rotate_left(1);
         while (self.events.len() > MIN_EVENTS || self.bytes > MAX_EXPIRED_BYTES) && self.events[0].revision <= expired {
             self.drop_oldest();
         }
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn events_expire_after_three_whole_intervals_except_for_the_newest_hundred() {
+    fn sweep_expires_old_events_but_keeps_the_minimum() {
         let mut history = History::default();
         push(&mut history, 1..=500);
         history.sweep();

@@ -1,9 +1,9 @@
 //! The watch cache: every object in the store, encoded once, and the recent events.
 //!
-//! One actor, the [`writer`], consumes the store's feed in revision order. For each resource it maintains an ordered map of the latest
-//! versions and an event history, and it dispatches events to watchers. After each step it publishes immutable snapshots
-//! and then the revision, so a reader that has seen revision R finds everything up to R. It also tracks the served kinds
-//! ([`definitions`]).
+//! One actor, the [`writer`], consumes the store's feed in revision order. For each resource it maintains an ordered
+//! map of the latest versions and an event history, and it dispatches events to watchers. After each step it publishes
+//! immutable snapshots and then the revision, so a reader that has seen revision R finds everything up to R. It also
+//! tracks the served kinds ([`definitions`]).
 //!
 //! Invariants:
 //! - a watcher receives every event once, in revision order; one that cannot keep up is disconnected;
@@ -20,7 +20,7 @@ pub(crate) mod queue;
 mod reader;
 mod resource;
 mod selection;
-mod slices;
+mod slice_index;
 mod state;
 #[cfg(test)]
 pub(crate) mod testing;
@@ -46,10 +46,10 @@ pub(crate) use state::BuiltinKinds;
 pub(crate) use writer::Feeds;
 
 use self::objects::{NODE_NAME, NodeIndex};
-use self::pending_writes::{MAX_VALUE_BYTES, Written};
-use self::slices::Slices;
+use self::pending_writes::{MAX_VALUE_BYTES, PendingWrite};
+use self::slice_index::SliceIndex;
 use self::state::Shared;
-use self::writer::{NotSubscribed, Subscribe, Writer};
+use self::writer::{Subscribe, SubscribeError, Writer};
 use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::Encryption;
@@ -70,7 +70,7 @@ pub(crate) struct Event {
     /// Whether it is a deletion.
     pub(crate) deleted: bool,
     /// The previous version with this event's revision, cached while it is referenced.
-    left: Mutex<Weak<Stored>>,
+    cached: Mutex<Weak<Stored>>,
 }
 
 /// The objects of one resource at a point in time.
@@ -83,7 +83,7 @@ pub(crate) struct Snapshot {
     /// The revision of the last event included.
     pub(crate) revision: i64,
     /// Unique among the resource's snapshots. It also changes when a previously unreadable value is decrypted.
-    pub(crate) edition: u64,
+    pub(crate) snapshot_id: u64,
     /// The keys of unreadable values, with the errors.
     pub(crate) unreadable: Arc<Unreadable>,
 }
@@ -111,7 +111,7 @@ pub(crate) enum Dispatch {
 
 /// Where a watch starts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Begin {
+pub(crate) enum WatchStart {
     /// After this revision.
     After(i64),
     /// With a current snapshot, followed by later events.
@@ -156,8 +156,8 @@ pub(crate) struct Cache {
     kinds: Arc<ArcSwap<Registry>>,
     head: watch::Receiver<Head>,
     writer: Address<Writer>,
-    slices: Arc<Slices>,
-    written: mpsc::Sender<Written>,
+    slices: Arc<SliceIndex>,
+    announce_tx: mpsc::Sender<PendingWrite>,
 }
 
 // === impl Event ===
@@ -165,7 +165,7 @@ pub(crate) struct Cache {
 impl Event {
     /// Creates the event for a change from `previous` to `object` at a revision.
     pub(crate) fn new(revision: i64, object: Arc<Stored>, previous: Option<Arc<Stored>>, deleted: bool) -> Self {
-        Self { revision, object, previous, deleted, left: Mutex::default() }
+        Self { revision, object, previous, deleted, cached: Mutex::default() }
     }
 
     /// Returns the object to send to watchers that see the event as `change`. If the object left their selection, this
@@ -174,13 +174,13 @@ impl Event {
         let Some(previous) = self.previous.as_ref().filter(|_| change == Change::Deleted && !self.deleted) else {
             return self.object.clone();
         };
-        let mut left = self.left.lock();
-        if let Some(created) = left.upgrade() {
-            return created;
+        let mut cached = self.cached.lock();
+        if let Some(object) = cached.upgrade() {
+            return object;
         }
-        let created = Arc::new(codec::at_revision(previous, self.revision, self.object.cause.clone()));
-        *left = Arc::downgrade(&created);
-        created
+        let object = Arc::new(codec::at_revision(previous, self.revision, self.object.cause.clone()));
+        *cached = Arc::downgrade(&object);
+        object
     }
 }
 
@@ -189,17 +189,17 @@ impl Event {
 impl Snapshot {
     /// The objects of a selection, in order.
     pub(crate) fn select<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = &'a Arc<Stored>> {
-        let (exact, scanned) = match (&selection.key, &self.by_node, selection.requires(NODE_NAME)) {
+        let (exact, scanned) = match (&selection.key, &self.by_node, selection.required_value(NODE_NAME)) {
             (Some(key), ..) => (self.items.get(key), None),
             (None, Some(by_node), Some(node)) => (None, by_node.get(node)),
             _ => (None, Some(&self.items)),
         };
         let scanned = scanned.into_iter().flat_map(|objects| objects.range(&selection.prefix, ""));
-        exact.into_iter().chain(scanned).filter(move |object| selection.holds(object))
+        exact.into_iter().chain(scanned).filter(move |object| selection.selects(object))
     }
 
     /// Fails a read whose result would include an unreadable object.
-    pub(crate) fn check(&self, selection: &Selection) -> Result<(), Error> {
+    pub(crate) fn check_readable(&self, selection: &Selection) -> Result<(), Error> {
         let found = match &selection.key {
             Some(key) => self.unreadable.get_key_value(key.as_str()),
             None => self.unreadable.iter().find(|(key, _)| key.starts_with(&selection.prefix)),
@@ -226,12 +226,12 @@ impl Slot {
 impl Cache {
     /// Starts an empty cache of the keys under `root`. The caller fills it through the returned feeds.
     pub(crate) fn start(kinds: BuiltinKinds<'_>, root: Arc<str>, encryption: Encryption) -> (Self, Feeds) {
-        let (written, announcements) = pending_writes::channel();
+        let (announce_tx, announcements) = pending_writes::channel();
         let shared = Shared::new(kinds, root, encryption, announcements);
         let (slots, kinds, slices) = (shared.slots.clone(), shared.kinds.clone(), shared.slices.clone());
         let head = shared.head.subscribe();
         let (writer, feeds) = Writer::spawn(shared);
-        (Self { slots, kinds, head, writer, slices, written }, feeds)
+        (Self { slots, kinds, head, writer, slices, announce_tx }, feeds)
     }
 
     /// The kinds currently served: built-in kinds and those defined by CRDs.
@@ -245,14 +245,14 @@ impl Cache {
     }
 
     /// Waits until the snapshots include everything up to `revision`. Returns false if the deadline passes first.
-    pub(crate) async fn reached(&self, revision: i64, deadline: Instant) -> bool {
+    pub(crate) async fn wait_for_revision(&self, revision: i64, deadline: Instant) -> bool {
         let mut head = self.head.clone();
         let reached = head.wait_for(|head| head.synced && head.revision >= revision);
         matches!(timeout_at(deadline, reached).await, Ok(Ok(_)))
     }
 
     /// Subscribes to the cache's progress.
-    pub(crate) fn heads(&self) -> watch::Receiver<Head> {
+    pub(crate) fn watch_head(&self) -> watch::Receiver<Head> {
         self.head.clone()
     }
 
@@ -273,7 +273,7 @@ impl Cache {
 
     /// The EndpointSlices of a Service, ordered by key.
     pub(crate) fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
-        self.slices.of(namespace, service)
+        self.slices.get(namespace, service)
     }
 
     /// Whether the object exists but is unreadable.
@@ -286,29 +286,30 @@ impl Cache {
         self.slots.load().get(resource).map(|slot| slot.codec.clone())
     }
 
-    /// The edition of a resource's newest snapshot.
-    pub(crate) fn edition(&self, resource: &str) -> u64 {
-        self.slots.load().get(resource).map_or(0, |slot| slot.snapshot.load().edition)
+    /// The ID of a resource's newest snapshot.
+    pub(crate) fn snapshot_id(&self, resource: &str) -> u64 {
+        self.slots.load().get(resource).map_or(0, |slot| slot.snapshot.load().snapshot_id)
     }
 
-    /// Waits until a built-in resource has another edition. Writes to other resources do not wake the caller.
-    pub(crate) async fn changed(&self, resource: &str, edition: u64) {
+    /// Waits until a built-in resource has a snapshot with another ID. Writes to other resources do not wake the
+    /// caller.
+    pub(crate) async fn changed(&self, resource: &str, snapshot_id: u64) {
         let Some(slot) = self.slots.load().get(resource).cloned() else { return std::future::pending().await };
         // Created before the check, so that it misses no notification.
         let published = slot.published.notified();
-        if slot.snapshot.load().edition == edition {
+        if slot.snapshot.load().snapshot_id == snapshot_id {
             published.await;
         }
         // The head is published last, after the served kinds.
         let revision = slot.snapshot.load().revision;
-        drop(self.heads().wait_for(|head| head.synced && head.revision >= revision).await);
+        drop(self.watch_head().wait_for(|head| head.synced && head.revision >= revision).await);
     }
 
     /// Announces an object that is about to be written: the value sent to the store, and the object without its
     /// revision and cause. Unannounced and large objects are decoded when their event arrives.
     pub(crate) fn announce_write(&self, value: Bytes, object: Arc<Stored>) {
         if value.len() <= MAX_VALUE_BYTES {
-            let _ = self.written.try_send(Written { value, object });
+            let _ = self.announce_tx.try_send(PendingWrite { value, object });
         }
     }
 
@@ -317,17 +318,17 @@ impl Cache {
         &self,
         resource: &str,
         selection: Arc<Selection>,
-        begin: Begin,
+        start: WatchStart,
     ) -> Result<Result<Subscription, TooOld>, Error> {
         let stopped = || Error::Stopped("the watch cache");
-        let message = Subscribe { resource: resource.to_owned(), selection, begin };
+        let message = Subscribe { resource: resource.to_owned(), selection, start };
         loop {
             match self.writer.send(message.clone()).await {
                 Ok(Ok(subscription)) => return Ok(Ok(subscription)),
-                Ok(Err(NotSubscribed::TooOld(too_old))) => return Ok(Err(too_old)),
-                Ok(Err(NotSubscribed::UnknownResource)) | Err(ActorError::Stopped) => return Err(stopped()),
-                Ok(Err(NotSubscribed::NotSynced)) | Err(_) => {
-                    if !self.reached(0, Instant::now() + REFILL_TIMEOUT).await {
+                Ok(Err(SubscribeError::TooOld(too_old))) => return Ok(Err(too_old)),
+                Ok(Err(SubscribeError::UnknownResource)) | Err(ActorError::Stopped) => return Err(stopped()),
+                Ok(Err(SubscribeError::NotSynced)) | Err(_) => {
+                    if !self.wait_for_revision(0, Instant::now() + REFILL_TIMEOUT).await {
                         return Err(stopped());
                     }
                 }
@@ -346,16 +347,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_event_that_leaves_selections_is_copied_once() {
-        let [before, now] = [1, 2].map(|revision| Arc::new(stored("/registry/configmaps/a/x", revision)));
-        let event = Event::new(2, now.clone(), Some(before.clone()), false);
-        let left = event.object_for(Change::Deleted);
-        assert!(Arc::ptr_eq(&left, &event.object_for(Change::Deleted)) && !Arc::ptr_eq(&left, &before));
-        assert_eq!((left.revision, before.revision), (2, 1));
-        assert!(Arc::ptr_eq(&now, &event.object_for(Change::Modified)));
+    fn previous_version_is_copied_once_for_all_watchers() {
+        let [before, current] = [1, 2].map(|revision| Arc::new(stored("/registry/configmaps/a/x", revision)));
+        let event = Event::new(2, current.clone(), Some(before.clone()), false);
+        let deleted = event.object_for(Change::Deleted);
+        assert!(Arc::ptr_eq(&deleted, &event.object_for(Change::Deleted)) && !Arc::ptr_eq(&deleted, &before));
+        assert_eq!((deleted.revision, before.revision), (2, 1));
+        assert!(Arc::ptr_eq(&current, &event.object_for(Change::Modified)));
         // For a deletion, the event's object is already the last version.
-        let event = Event::new(2, now.clone(), Some(before), true);
-        assert!(Arc::ptr_eq(&now, &event.object_for(Change::Deleted)));
+        let event = Event::new(2, current.clone(), Some(before), true);
+        assert!(Arc::ptr_eq(&current, &event.object_for(Change::Deleted)));
     }
 
     /// The index follows every change, and a lookup does not scan the Pods of other nodes.
@@ -364,24 +365,24 @@ mod tests {
         let codec = Codec::new(Registry::builtin().by_resource("", "v1", "pods").unwrap());
         let key = |name: &str| format!("/registry/pods/{name}");
         let pod = |name: &str, node: &str, revision: i64| {
-            let (namespace, own) = name.split_once('/').unwrap();
-            let pod = json!({"metadata": {"name": own, "namespace": namespace}, "spec": {"nodeName": node}});
-            codec.make(&key(name), &pod, revision, None)
+            let (namespace, pod_name) = name.split_once('/').unwrap();
+            let pod = json!({"metadata": {"name": pod_name, "namespace": namespace}, "spec": {"nodeName": node}});
+            codec.build(&key(name), &pod, revision, None)
         };
         let mut resource = Resource::new(Arc::new(Slot::new(codec.clone())));
         let found = |resource: &mut Resource, prefix: &str, fields: &str| -> Vec<String> {
             resource.publish();
             let selection =
                 Selection { fields: fields::Selector::parse(fields).unwrap(), ..Selection::all(key(prefix)) };
-            let served = resource.slot.snapshot.load_full();
+            let snapshot = resource.slot.snapshot.load_full();
             let names: Vec<String> =
-                served.select(&selection).map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect();
-            let scanned = served.items.range("", "").filter(|pod| selection.holds(pod)).count();
+                snapshot.select(&selection).map(|pod| format!("{}/{}", pod.namespace, pod.name)).collect();
+            let scanned = snapshot.items.range("", "").filter(|pod| selection.selects(pod)).count();
             assert_eq!(scanned, names.len(), "{fields}");
             names
         };
-        let started = [pod("a/x", "n1", 1), pod("a/y", "n2", 2), pod("b/x", "n1", 3)].map(Arc::new);
-        resource.reset(started.into(), Unreadable::new(), 3);
+        let initial = [pod("a/x", "n1", 1), pod("a/y", "n2", 2), pod("b/x", "n1", 3)].map(Arc::new);
+        resource.reset(initial.into(), Unreadable::new(), 3);
         assert_eq!(found(&mut resource, "", "spec.nodeName=n1"), ["a/x", "b/x"]);
         assert_eq!(found(&mut resource, "b/", "spec.nodeName=n1"), ["b/x"]);
         assert_eq!(found(&mut resource, "", "spec.nodeName=n1,metadata.name=x"), ["a/x", "b/x"]);
@@ -393,8 +394,8 @@ mod tests {
         assert_eq!(found(&mut resource, "", "spec.nodeName=n1"), ["a/w", "a/x"]);
         assert!(found(&mut resource, "", "spec.nodeName=").is_empty());
         assert_eq!(found(&mut resource, "", "spec.nodeName!=n1"), ["a/y"]);
-        let served = resource.slot.snapshot.load_full();
-        let by_node = served.by_node.as_ref().unwrap();
+        let snapshot = resource.slot.snapshot.load_full();
+        let by_node = snapshot.by_node.as_ref().unwrap();
         assert_eq!(["n1", "n2", ""].map(|node| by_node.get(node).map(Objects::len)), [Some(2), Some(1), None]);
     }
 }

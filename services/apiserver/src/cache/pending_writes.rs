@@ -1,5 +1,5 @@
-//! The objects that this API server is writing. When an event carries the value that was sent, the cache reuses the object
-//! instead of decrypting and parsing it again.
+//! The objects that this API server is writing. When an event carries the value that was sent, the cache reuses the
+//! object instead of decrypting and parsing it again.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use crate::storage::codec;
 use crate::storage::follow::key_of;
 
 /// The capacity of the announcement queue to the actor.
-const QUEUE: usize = 256;
+const QUEUE_CAPACITY: usize = 256;
 /// The maximum number of writes held while awaiting their event: those that were queued, and those already in flight
 /// before them.
-const MAX_PENDING: usize = 2 * QUEUE;
+const MAX_PENDING: usize = 2 * QUEUE_CAPACITY;
 /// Larger values are not held. Writes that never commit stay here for a while, and must not let a client exhaust
 /// memory.
 pub(super) const MAX_VALUE_BYTES: usize = 64 << 10;
 
 /// An object being written to the store.
-pub(super) struct Written {
+pub(super) struct PendingWrite {
     /// The value sent to the store.
     pub(super) value: Bytes,
     /// The object without its revision and cause.
@@ -33,49 +33,49 @@ pub(super) struct Written {
 
 /// The queue of announced writes. It bypasses the writer's mailbox so that an announcement wakes no thread. Only the
 /// current writer takes the lock, which lets the queue outlive a restart.
-pub(super) type Announcements = Arc<Mutex<mpsc::Receiver<Written>>>;
+pub(super) type Announcements = Arc<Mutex<mpsc::Receiver<PendingWrite>>>;
 
 /// The pending writes known to the cache's writer.
 pub(super) struct PendingWrites {
-    announced: Announcements,
-    by_key: HashMap<Arc<str>, Written>,
+    announcements: Announcements,
+    by_key: HashMap<Arc<str>, PendingWrite>,
 }
 
-pub(super) fn channel() -> (mpsc::Sender<Written>, Announcements) {
-    let (sender, announced) = mpsc::channel(QUEUE);
-    (sender, Arc::new(Mutex::new(announced)))
+pub(super) fn channel() -> (mpsc::Sender<PendingWrite>, Announcements) {
+    let (sender, announcements) = mpsc::channel(QUEUE_CAPACITY);
+    (sender, Arc::new(Mutex::new(announcements)))
 }
 
 // === impl PendingWrites ===
 
 impl PendingWrites {
-    pub(super) fn new(announced: Announcements) -> Self {
-        Self { announced, by_key: HashMap::new() }
+    pub(super) fn new(announcements: Announcements) -> Self {
+        Self { announcements, by_key: HashMap::new() }
     }
 
     /// Receives the queued announcements. A write is announced before it is sent, and therefore before its event.
-    pub(super) fn listen(&mut self) {
-        let mut announced = self.announced.lock();
-        while let Ok(written) = announced.try_recv() {
+    pub(super) fn drain_announcements(&mut self) {
+        let mut announcements = self.announcements.lock();
+        while let Ok(write) = announcements.try_recv() {
             if self.by_key.len() >= MAX_PENDING {
                 self.by_key.clear();
             }
-            self.by_key.insert(written.object.key.clone(), written);
+            self.by_key.insert(write.object.key.clone(), write);
         }
     }
 
     /// Takes the object for an event, if this server wrote it.
     pub(super) fn take(&mut self, kv: &KeyValue, cause: Option<Arc<Cause>>) -> Option<Stored> {
         let key = key_of(kv)?;
-        let written = self.by_key.get(key).filter(|written| written.value == kv.value)?;
-        let object = codec::at_revision(&written.object, kv.mod_revision, cause);
+        let write = self.by_key.get(key).filter(|write| write.value == kv.value)?;
+        let object = codec::at_revision(&write.object, kv.mod_revision, cause);
         self.by_key.remove(key);
         Some(object)
     }
 
     /// Drops the writes whose event never arrived because another writer won.
-    pub(super) fn forget(&mut self) {
-        self.listen();
+    pub(super) fn clear(&mut self) {
+        self.drain_announcements();
         self.by_key.clear();
     }
 }
@@ -86,21 +86,21 @@ mod tests {
     use trireme_proto::mvccpb::Event;
 
     use super::*;
-    use crate::cache::testing::{codec, reached, synced};
+    use crate::cache::testing::{codec, synced_cache, wait_for_revision};
     use crate::storage::follow::Feed;
 
     const KEY: &str = "/registry/configmaps/a/x";
 
-    fn written(value: &Bytes) -> Written {
+    fn pending_write(value: &Bytes) -> PendingWrite {
         let object = json!({"metadata": {"name": "x", "namespace": "a"}, "data": {"k": "v"}});
-        Written { value: value.clone(), object: Arc::new(codec().write(KEY, &object, None).1.unwrap()) }
+        PendingWrite { value: value.clone(), object: Arc::new(codec().write(KEY, &object, None).1.unwrap()) }
     }
 
     /// Returns the cached object after each event, given that it was announced as `value`. The values cannot be
     /// decoded, so an object is present only if it came from the announcement.
-    async fn after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
-        let (cache, feed) = synced(5).await;
-        let Written { value, object } = written(value);
+    async fn cached_after(value: &Bytes, events: &[&Bytes]) -> Vec<Option<Arc<Stored>>> {
+        let (cache, feed) = synced_cache(5).await;
+        let PendingWrite { value, object } = pending_write(value);
         cache.announce_write(value, object);
         let mut found = Vec::new();
         for (revision, value) in (6..).zip(events) {
@@ -108,7 +108,7 @@ mod tests {
             let kv = KeyValue { key: KEY.into(), value, mod_revision: revision, ..KeyValue::default() };
             let events = vec![Event { kv: Some(kv), ..Event::default() }];
             feed.send(Feed::Revision { revision, events }).await.unwrap();
-            reached(&cache, revision).await;
+            wait_for_revision(&cache, revision).await;
             found.push(cache.get("configmaps", KEY));
         }
         found
@@ -116,8 +116,8 @@ mod tests {
 
     #[tokio::test]
     async fn own_write_is_not_decoded_again() {
-        let (ours, other) = (Bytes::from_static(b"ours"), Bytes::from_static(b"not ours"));
-        let found = after(&ours, &[&ours, &other, &ours]).await;
+        let (announced, other) = (Bytes::from_static(b"ours"), Bytes::from_static(b"not ours"));
+        let found = cached_after(&announced, &[&announced, &other, &announced]).await;
         let [Some(found), None, None] = &found[..] else { panic!("{found:?}") };
         assert_eq!((found.revision, &found.value()["metadata"]["resourceVersion"]), (6, &json!("6")));
         assert_eq!(found.value()["data"], json!({"k": "v"}));
@@ -127,15 +127,15 @@ mod tests {
     async fn pending_writes_are_bounded() {
         for (length, is_cached) in [(MAX_VALUE_BYTES, true), (MAX_VALUE_BYTES + 1, false)] {
             let value = Bytes::from(vec![b'x'; length]);
-            assert_eq!(after(&value, &[&value]).await[0].is_some(), is_cached, "{length}");
+            assert_eq!(cached_after(&value, &[&value]).await[0].is_some(), is_cached, "{length}");
         }
-        let (sender, announced) = channel();
-        let mut pending_writes = PendingWrites::new(announced);
+        let (sender, announcements) = channel();
+        let mut pending_writes = PendingWrites::new(announcements);
         for at in 0..3 * MAX_PENDING {
-            let Written { value, object } = written(&Bytes::new());
+            let PendingWrite { value, object } = pending_write(&Bytes::new());
             let object = Arc::new(Stored { key: format!("{KEY}{at}").into(), ..(*object).clone() });
-            sender.try_send(Written { value, object }).unwrap_or_else(|_| panic!("{at} was announced"));
-            pending_writes.listen();
+            sender.try_send(PendingWrite { value, object }).unwrap_or_else(|_| panic!("failed to announce write {at}"));
+            pending_writes.drain_announcements();
             assert!(pending_writes.by_key.len() <= MAX_PENDING);
         }
     }

@@ -85,7 +85,7 @@ mod tests {
     #[test]
     fn large_events_fill_the_queue_until_they_are_read() {
         let object = json!({"metadata": {"name": "x", "namespace": "a"}, "data": {"k": "x".repeat(1_000_000)}});
-        let object = Arc::new(codec().make("/registry/configmaps/a/x", &object, 2, None));
+        let object = Arc::new(codec().build("/registry/configmaps/a/x", &object, 2, None));
         let event = Dispatch::Event(Change::Modified, Arc::new(Event::new(2, object.clone(), Some(object), false)));
         let (sender, mut receiver) = channel();
         let queued = (0..MAX_EVENTS).take_while(|_| sender.try_send(event.clone()).is_ok()).count();

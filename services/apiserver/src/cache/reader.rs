@@ -32,19 +32,19 @@ impl Reader for CacheReader {
         }
     }
 
-    fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
+    fn list_on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>> {
         let prefix = keys::key(&self.root, &kind.storage, namespace.unwrap_or_default(), "");
         let Some((snapshot, _)) = self.cache.snapshot(&kind.storage) else { return Vec::new() };
         let objects = snapshot.by_node.as_ref().and_then(|index| index.get(node));
         objects.into_iter().flat_map(|objects| objects.range(&prefix, "")).cloned().collect()
     }
 
-    fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
+    fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>> {
         self.cache.slices(namespace, service)
     }
 
-    fn edition(&self, kind: &Kind) -> u64 {
-        self.cache.edition(&kind.storage)
+    fn snapshot_id(&self, kind: &Kind) -> u64 {
+        self.cache.snapshot_id(&kind.storage)
     }
 
     fn synced(&self) -> bool {

@@ -8,14 +8,14 @@ use trireme_telemetry::Cause;
 
 use super::history::History;
 use super::objects::{NODE_NAME, NodeIndex};
-use super::slices::Slices;
+use super::slice_index::SliceIndex;
 use super::watchers::{Delivery, Watcher, Watchers};
-use super::{Begin, Event, Objects, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, queue};
+use super::{Event, Objects, Selection, Slot, Snapshot, Subscription, TooOld, Unreadable, WatchStart, queue};
 use crate::contract::Stored;
 use crate::storage::codec;
 
-/// Numbers all snapshots, so that an edition is not reused after a CRD is recreated or the writer restarts.
-static EDITIONS: AtomicU64 = AtomicU64::new(1);
+/// Numbers all snapshots, so that an ID is not reused after a CRD is recreated or the writer restarts.
+static NEXT_SNAPSHOT_ID: AtomicU64 = AtomicU64::new(1);
 
 /// One resource.
 pub(super) struct Resource {
@@ -23,13 +23,13 @@ pub(super) struct Resource {
     items: Objects,
     by_node: Option<NodeIndex>,
     unreadable: Arc<Unreadable>,
-    last: i64,
-    edition: u64,
+    last_revision: i64,
+    snapshot_id: u64,
     history: History,
     watchers: Watchers,
     changed: bool,
     /// The index by Service, if the objects are EndpointSlices.
-    slices: Option<Arc<Slices>>,
+    slices: Option<Arc<SliceIndex>>,
 }
 
 // === impl Resource ===
@@ -42,8 +42,8 @@ impl Resource {
             items: Objects::default(),
             by_node,
             unreadable: Arc::default(),
-            last: 0,
-            edition: 0,
+            last_revision: 0,
+            snapshot_id: 0,
             history: History::default(),
             watchers: Watchers::default(),
             changed: false,
@@ -52,7 +52,7 @@ impl Resource {
     }
 
     /// Maintains this index of the objects, starting with the next reset.
-    pub(super) fn index(&mut self, slices: Arc<Slices>) {
+    pub(super) fn set_slice_index(&mut self, slices: Arc<SliceIndex>) {
         self.slices = Some(slices);
     }
 
@@ -78,14 +78,14 @@ impl Resource {
     }
 
     /// Adds a previously unreadable object. Watchers must relist, because the object is not new.
-    pub(super) fn find(&mut self, object: Stored, revision: i64) {
+    pub(super) fn insert_recovered(&mut self, object: Stored, revision: i64) {
         self.mark_readable(&object.key);
         self.insert(Arc::new(object));
         self.expire_history(revision);
     }
 
     fn expire_history(&mut self, revision: i64) {
-        self.last = revision;
+        self.last_revision = revision;
         self.history = History::starting_at(revision);
         self.changed = true;
         self.watchers.expire();
@@ -126,18 +126,18 @@ impl Resource {
         previous
     }
 
-    fn reindex(&mut self, before: Option<&Arc<Stored>>, now: Option<&Arc<Stored>>) {
+    fn reindex(&mut self, old: Option<&Arc<Stored>>, new: Option<&Arc<Stored>>) {
         if let Some(slices) = &self.slices {
-            slices.change(before, now);
+            slices.apply_change(old, new);
         }
         if let Some(by_node) = &mut self.by_node {
-            by_node.update(before, now);
+            by_node.update(old, new);
         }
     }
 
     fn record(&mut self, event: Event) -> Delivery {
         self.changed = true;
-        self.last = event.revision;
+        self.last_revision = event.revision;
         let event = Arc::new(event);
         self.history.push(event.clone());
         self.watchers.dispatch(&event)
@@ -147,15 +147,15 @@ impl Resource {
     pub(super) fn subscribe(
         &mut self,
         selection: Arc<Selection>,
-        begin: Begin,
+        start: WatchStart,
         head: i64,
     ) -> Result<Subscription, TooOld> {
-        let head = head.max(self.last);
+        let head = head.max(self.last_revision);
         let (mut backlog, oldest) = (VecDeque::new(), self.history.floor());
-        let (snapshot, after) = match begin {
-            Begin::Now => (Some(self.snapshot()), head),
-            Begin::After(requested) if requested < oldest => return Err(TooOld { requested, oldest }),
-            Begin::After(requested) => {
+        let (snapshot, after) = match start {
+            WatchStart::Now => (Some(self.snapshot()), head),
+            WatchStart::After(requested) if requested < oldest => return Err(TooOld { requested, oldest }),
+            WatchStart::After(requested) => {
                 for event in self.history.after(requested) {
                     if let Some(change) = selection.change(event) {
                         backlog.push_back((change, event.clone()));
@@ -201,22 +201,22 @@ impl Resource {
     }
 
     /// The number of watchers.
-    pub(super) fn watchers(&self) -> usize {
+    pub(super) fn watcher_count(&self) -> usize {
         self.watchers.len()
     }
 
     /// Publishes any changes as a snapshot.
     pub(super) fn publish(&mut self) {
         if std::mem::take(&mut self.changed) {
-            self.edition = EDITIONS.fetch_add(1, Ordering::Relaxed);
+            self.snapshot_id = NEXT_SNAPSHOT_ID.fetch_add(1, Ordering::Relaxed);
             self.slot.publish(self.snapshot());
         }
     }
 
     fn snapshot(&self) -> Snapshot {
-        let (revision, edition) = (self.last, self.edition);
+        let (revision, snapshot_id) = (self.last_revision, self.snapshot_id);
         let (items, by_node) = (self.items.clone(), self.by_node.clone());
-        Snapshot { items, by_node, revision, edition, unreadable: self.unreadable.clone() }
+        Snapshot { items, by_node, revision, snapshot_id, unreadable: self.unreadable.clone() }
     }
 }
 
@@ -228,7 +228,7 @@ mod tests {
     use crate::cache::{Change, Dispatch};
 
     fn watch(resource: &mut Resource, after: i64) -> Result<Subscription, TooOld> {
-        resource.subscribe(Arc::new(Selection::all("/registry/configmaps/")), Begin::After(after), 0)
+        resource.subscribe(Arc::new(Selection::all("/registry/configmaps/")), WatchStart::After(after), 0)
     }
 
     fn revisions(subscription: &mut Subscription) -> Vec<(Change, i64)> {
@@ -248,14 +248,14 @@ mod tests {
         let mut subscription = watch(&mut resource, 11).unwrap();
         resource.delete("/registry/configmaps/a/x", 13, None);
         assert_eq!(revisions(&mut subscription), [(Change::Added, 12), (Change::Deleted, 13)]);
-        let mut from_the_begin = watch(&mut resource, 10).unwrap();
+        let mut from_start = watch(&mut resource, 10).unwrap();
         let all = [(Change::Modified, 11), (Change::Added, 12), (Change::Deleted, 13)];
-        assert_eq!(revisions(&mut from_the_begin), all);
+        assert_eq!(revisions(&mut from_start), all);
         assert_eq!(watch(&mut resource, 9).unwrap_err(), TooOld { requested: 9, oldest: 10 });
     }
 
     #[test]
-    fn the_history_is_bounded() {
+    fn history_is_bounded() {
         let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::new(), 0);
         let events = i64::try_from(MAX_EVENTS).unwrap() + 10;
@@ -278,7 +278,7 @@ mod tests {
             disconnected += resource.put(stored("/registry/configmaps/a/x", revision)).disconnected;
         }
         assert_eq!(disconnected, 1);
-        assert_eq!(resource.watchers(), 0);
+        assert_eq!(resource.watcher_count(), 0);
         assert_eq!(revisions(&mut subscription).len(), queue::MAX_EVENTS);
         assert!(subscription.events.try_recv().is_err());
     }
@@ -294,42 +294,44 @@ mod tests {
         // No deletion is reported. The watch ends, and cannot resume from before the loss.
         assert!(matches!(subscription.events.try_recv(), Ok(Dispatch::Expired)));
         assert!(watch(&mut resource, 10).is_err());
-        let served = resource.slot.snapshot.load_full();
-        assert!(served.items.get(x).is_none() && served.items.get(y).is_some());
-        let of =
+        let snapshot = resource.slot.snapshot.load_full();
+        assert!(snapshot.items.get(x).is_none() && snapshot.items.get(y).is_some());
+        let selection =
             |key: Option<&str>| Selection { key: key.map(str::to_owned), ..Selection::all("/registry/configmaps/") };
-        assert!(served.check(&of(None)).is_err() && served.check(&of(Some(x))).is_err());
-        assert!(served.check(&of(Some(y))).is_ok());
+        assert!(
+            snapshot.check_readable(&selection(None)).is_err() && snapshot.check_readable(&selection(Some(x))).is_err()
+        );
+        assert!(snapshot.check_readable(&selection(Some(y))).is_ok());
         // A readable version or a deletion clears the error.
         resource.put(stored(x, 12));
         resource.publish();
-        assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
+        assert!(resource.slot.snapshot.load().check_readable(&selection(None)).is_ok());
         resource.mark_unreadable(y, "no key".to_owned(), 13);
         resource.delete(y, 14, None);
         resource.publish();
-        assert!(resource.slot.snapshot.load().check(&of(None)).is_ok());
+        assert!(resource.slot.snapshot.load().check_readable(&selection(None)).is_ok());
     }
 
     /// More objects become visible without a write, so derived data must be rebuilt.
     #[test]
-    fn late_decryption_starts_a_new_edition() {
+    fn late_decryption_publishes_a_new_snapshot() {
         let x = "/registry/configmaps/a/x";
         let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::from([(x.into(), "no key".to_owned())]), 10);
         resource.publish();
         let encrypted = resource.slot.snapshot.load_full();
         resource.publish();
-        assert_eq!(resource.slot.snapshot.load().edition, encrypted.edition, "nothing has changed");
-        resource.find(stored(x, 5), 10);
+        assert_eq!(resource.slot.snapshot.load().snapshot_id, encrypted.snapshot_id, "nothing has changed");
+        resource.insert_recovered(stored(x, 5), 10);
         resource.publish();
-        let opened = resource.slot.snapshot.load_full();
-        assert!(encrypted.items.get(x).is_none() && opened.items.get(x).is_some());
-        assert_eq!(opened.revision, encrypted.revision);
-        assert_ne!(opened.edition, encrypted.edition);
+        let decrypted = resource.slot.snapshot.load_full();
+        assert!(encrypted.items.get(x).is_none() && decrypted.items.get(x).is_some());
+        assert_eq!(decrypted.revision, encrypted.revision);
+        assert_ne!(decrypted.snapshot_id, encrypted.snapshot_id);
     }
 
     #[test]
-    fn a_reset_ends_watches() {
+    fn reset_expires_watches() {
         let mut resource = Resource::new(slot());
         resource.reset(Vec::new(), Unreadable::new(), 3);
         let mut subscription = watch(&mut resource, 3).unwrap();

@@ -63,17 +63,17 @@ impl Selection {
     }
 
     /// Whether it selects every object under its prefix.
-    pub(crate) fn is_plain(&self) -> bool {
+    pub(crate) fn is_unfiltered(&self) -> bool {
         self.key.is_none() && self.labels.is_empty() && self.fields.is_empty() && self.shards.is_none()
     }
 
     /// Returns the value that it requires of a field of the stored objects.
-    pub(super) fn requires(&self, field: &str) -> Option<&str> {
+    pub(super) fn required_value(&self, field: &str) -> Option<&str> {
         if self.converted.is_some() { None } else { self.fields.requires_exact(field) }
     }
 
     /// Whether an object matches.
-    pub(crate) fn holds(&self, object: &Stored) -> bool {
+    pub(crate) fn selects(&self, object: &Stored) -> bool {
         self.covers(object) && self.matches(object)
     }
 
@@ -87,10 +87,10 @@ impl Selection {
         }
         match &self.converted {
             // Each kubelet that resumes its watch checks the whole history, and nearly all Pods are on other nodes.
-            None if self.requires(NODE_NAME).is_some_and(|node| object.field(NODE_NAME) != node) => false,
+            None if self.required_value(NODE_NAME).is_some_and(|node| object.field(NODE_NAME) != node) => false,
             None => {
-                let own = [("metadata.name", &*object.name), ("metadata.namespace", &*object.namespace)];
-                self.fields.matches(&own.into_iter().chain(object.fields.iter()).collect::<Vec<_>>())
+                let metadata = [("metadata.name", &*object.name), ("metadata.namespace", &*object.namespace)];
+                self.fields.matches(&metadata.into_iter().chain(object.fields.iter()).collect::<Vec<_>>())
             }
             Some(kind) => self.fields.matches(&kind.selectable_fields(&kind.hooks.downgrade(object.value()))),
         }
@@ -98,11 +98,11 @@ impl Selection {
 
     /// Whether an object's key and shard match.
     fn covers(&self, object: &Stored) -> bool {
-        let keyed = match &self.key {
-            Some(only) => *object.key == **only,
+        let key_matches = match &self.key {
+            Some(key) => *object.key == **key,
             None => object.key.starts_with(&self.prefix),
         };
-        keyed && self.shards.as_ref().is_none_or(|shards| shards.hold(object))
+        key_matches && self.shards.as_ref().is_none_or(|shards| shards.contains(object))
     }
 
     /// Returns how an event affects this selection, or `None` if it does not.
@@ -122,7 +122,7 @@ impl Selection {
 }
 
 impl Shards {
-    fn hold(&self, object: &Stored) -> bool {
+    fn contains(&self, object: &Stored) -> bool {
         let identity = Identity { namespace: &object.namespace, name: &object.name, uid: &object.uid };
         self.selector.selects(&self.resource, identity)
     }

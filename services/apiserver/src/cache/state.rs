@@ -15,8 +15,8 @@ use trireme_telemetry::{Cause, Hop, Kind, Parent, SpanExt as _};
 use super::definitions::{self, Definitions};
 use super::pending_writes::{Announcements, PendingWrites};
 use super::resource::Resource;
-use super::slices::Slices;
-use super::{Begin, Head, Selection, Slot, Slots, Subscription, TooOld, Unreadable};
+use super::slice_index::SliceIndex;
+use super::{Head, Selection, Slot, Slots, Subscription, TooOld, Unreadable, WatchStart};
 use crate::contract::Stored;
 use crate::error::Error;
 use crate::storage::codec::{self, Codec};
@@ -34,7 +34,7 @@ pub(super) struct Shared {
     pub(super) slots: Arc<ArcSwap<Slots>>,
     pub(super) kinds: Arc<ArcSwap<Registry>>,
     pub(super) head: watch::Sender<Head>,
-    pub(super) slices: Arc<Slices>,
+    pub(super) slices: Arc<SliceIndex>,
     announcements: Announcements,
 }
 
@@ -51,7 +51,7 @@ pub(super) struct State {
     target: i64,
     pending_writes: PendingWrites,
     /// Values whose encryption key the KMS plugin has not provided yet, by store key.
-    locked: BTreeMap<Box<str>, KeyValue>,
+    undecrypted: BTreeMap<Box<str>, KeyValue>,
 }
 
 /// The kinds that a cache holds besides custom resources.
@@ -103,7 +103,7 @@ impl State {
         let resource = |slot: &Arc<Slot>| {
             let mut resource = Resource::new(slot.clone());
             if slot.codec.kind.group == "discovery.k8s.io" && slot.codec.kind.plural == "endpointslices" {
-                resource.index(shared.slices.clone());
+                resource.set_slice_index(shared.slices.clone());
             }
             resource
         };
@@ -117,7 +117,7 @@ impl State {
             published_head: shared.head,
             target: i64::MAX,
             pending_writes: PendingWrites::new(shared.announcements),
-            locked: BTreeMap::new(),
+            undecrypted: BTreeMap::new(),
         };
         state.publish();
         state
@@ -125,19 +125,19 @@ impl State {
 
     /// Applies feed messages, and publishes the result.
     pub(super) fn apply(&mut self, batch: Vec<Feed>) {
-        self.pending_writes.listen();
-        for step in batch {
-            match step {
+        self.pending_writes.drain_announcements();
+        for message in batch {
+            match message {
                 Feed::Reset { items, revision, target } => {
                     self.head = Head { revision, synced: false };
                     self.target = target;
                     self.reset(items, revision);
-                    self.define(revision);
+                    self.sync_crds(revision);
                 }
                 Feed::Revision { revision, events } => {
                     // Ignore duplicate messages.
                     if revision > self.head.revision {
-                        self.revision(revision, events);
+                        self.apply_revision(revision, events);
                         self.head.revision = revision;
                     }
                 }
@@ -173,11 +173,11 @@ impl State {
         &mut self,
         name: String,
         selection: Arc<Selection>,
-        begin: Begin,
+        start: WatchStart,
     ) -> Option<Result<Subscription, TooOld>> {
         let resource = self.resources.get_mut(&name)?;
-        let subscription = resource.subscribe(selection, begin, self.head.revision);
-        metrics::gauge!("apiserver_longrunning_requests", "resource" => name).set(resource.watchers() as f64);
+        let subscription = resource.subscribe(selection, start, self.head.revision);
+        metrics::gauge!("apiserver_longrunning_requests", "resource" => name).set(resource.watcher_count() as f64);
         Some(subscription)
     }
 
@@ -189,166 +189,169 @@ impl State {
     /// Removes closed watchers, old events, and pending writes that never committed.
     pub(super) fn sweep(&mut self) {
         self.resources.values_mut().for_each(Resource::sweep);
-        self.pending_writes.forget();
+        self.pending_writes.clear();
     }
 
     /// Whether any value is waiting for its KMS plugin.
-    pub(super) fn has_locked(&self) -> bool {
-        !self.locked.is_empty()
+    pub(super) fn has_undecrypted(&self) -> bool {
+        !self.undecrypted.is_empty()
     }
 
     /// The values that are waiting for their KMS plugin.
-    pub(super) fn locked_values(&self) -> Vec<Bytes> {
-        self.locked.values().map(|kv| kv.value.clone()).collect()
+    pub(super) fn undecrypted_values(&self) -> Vec<Bytes> {
+        self.undecrypted.values().map(|kv| kv.value.clone()).collect()
     }
 
     /// Retries the values that could not be decrypted. Successes reach every consumer: watchers relist, derived data is
-    /// rebuilt because the edition changes, and tasks waiting for changes are woken although nothing was written.
-    pub(super) fn unlock(&mut self) {
+    /// rebuilt because the snapshot ID changes, and tasks waiting for changes are woken although nothing was written.
+    pub(super) fn retry_decryption(&mut self) {
         let head = self.head.revision;
-        for (key, kv) in std::mem::take(&mut self.locked) {
-            if self.encryption.is_locked(&kv.value) {
-                self.locked.insert(key, kv);
+        for (key, kv) in std::mem::take(&mut self.undecrypted) {
+            if self.encryption.is_key_missing(&kv.value) {
+                self.undecrypted.insert(key, kv);
                 continue;
             }
             // A value of an undefined kind is decoded once its CRD arrives.
-            let Some((resource, Ok(stored))) = self.read(&kv) else { continue };
+            let Some((resource, Ok(stored))) = self.decode(&kv) else { continue };
             if let Some(resource) = self.resources.get_mut(resource) {
-                resource.find(stored, head);
+                resource.insert_recovered(stored, head);
             }
         }
         // The decrypted values may include CRDs.
-        self.define(head);
+        self.sync_crds(head);
         self.publish();
     }
 
     /// Holds a value that can be decrypted once its KMS plugin responds.
-    fn keep_locked(&mut self, kv: &KeyValue) {
-        if let Some(key) = key_of(kv).filter(|_| self.encryption.is_locked(&kv.value)) {
-            self.locked.insert(key.into(), kv.clone());
+    fn hold_undecrypted(&mut self, kv: &KeyValue) {
+        if let Some(key) = key_of(kv).filter(|_| self.encryption.is_key_missing(&kv.value)) {
+            self.undecrypted.insert(key.into(), kv.clone());
         }
     }
 
     fn reset(&mut self, items: Vec<KeyValue>, revision: i64) {
-        let mut strays = Vec::new();
-        let mut sorted: HashMap<&str, Vec<_>> = HashMap::new();
+        let mut orphans = Vec::new();
+        let mut by_resource: HashMap<&str, Vec<_>> = HashMap::new();
         let mut unreadable: HashMap<String, Unreadable> = HashMap::new();
-        self.definitions.strays.clear();
-        self.locked.clear();
+        self.definitions.orphans.clear();
+        self.undecrypted.clear();
         for kv in &items {
-            match self.read(kv) {
-                Some((resource, Ok(stored))) => sorted.entry(resource).or_default().push(Arc::new(stored)),
+            match self.decode(kv) {
+                Some((resource, Ok(stored))) => by_resource.entry(resource).or_default().push(Arc::new(stored)),
                 Some((resource, Err(reason))) => {
                     let key = key_of(kv).unwrap_or_default().into();
                     unreadable.entry(resource.to_owned()).or_default().insert(key, reason);
                 }
-                None => strays.push(kv.clone()),
+                None => orphans.push(kv.clone()),
             }
         }
-        let mut sorted: HashMap<String, Vec<_>> = sorted.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
+        let mut by_resource: HashMap<String, Vec<_>> =
+            by_resource.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();
         for (name, resource) in &mut self.resources {
             let unreadable = unreadable.remove(name).unwrap_or_default();
-            resource.reset(sorted.remove(name).unwrap_or_default(), unreadable, revision);
+            resource.reset(by_resource.remove(name).unwrap_or_default(), unreadable, revision);
         }
-        items.iter().for_each(|kv| self.keep_locked(kv));
-        strays.into_iter().for_each(|kv| self.stray(kv));
+        items.iter().for_each(|kv| self.hold_undecrypted(kv));
+        orphans.into_iter().for_each(|kv| self.hold_orphan(kv));
         tracing::info!(revision, keys = items.len(), "the watch cache has synced");
     }
 
-    fn revision(&mut self, revision: i64, events: Vec<mvccpb::Event>) {
-        let (mut delivered, mut defines) = (0, false);
+    fn apply_revision(&mut self, apply_revision: i64, events: Vec<mvccpb::Event>) {
+        let (mut delivered, mut crds_changed) = (0, false);
         let mut span = None;
         for event in events {
             let Some(kv) = &event.kv else { continue };
             let cause = read_cause(kv);
-            if !self.locked.is_empty() {
-                self.locked.remove(key_of(kv).unwrap_or_default());
+            if !self.undecrypted.is_empty() {
+                self.undecrypted.remove(key_of(kv).unwrap_or_default());
             }
             if span.is_none() {
-                span = dispatch_span(cause.as_deref(), revision);
+                span = dispatch_span(cause.as_deref(), apply_revision);
             }
             let _entered = span.as_ref().map(tracing::Span::enter);
-            let reach = if event.r#type() == EventType::Delete {
+            let delivery = if event.r#type() == EventType::Delete {
                 let Some(key) = key_of(kv) else { continue };
                 let Some(resource) = self.resource_of(kv) else {
-                    self.definitions.strays.remove(key);
+                    self.definitions.orphans.remove(key);
                     continue;
                 };
-                defines |= resource == definitions::RESOURCE;
+                crds_changed |= resource == definitions::RESOURCE;
                 let Some(resource) = self.resources.get_mut(&resource) else { continue };
-                resource.delete(key, revision, cause)
+                resource.delete(key, apply_revision, cause)
             } else {
-                let own = self.pending_writes.take(kv, cause);
-                let own = own.and_then(|stored| Some((self.resource_of(kv)?, Ok(stored))));
-                let read = own.or_else(|| self.read(kv).map(|(resource, read)| (resource.to_owned(), read)));
-                let Some((resource, read)) = read else {
-                    self.stray(kv.clone());
+                let announced = self.pending_writes.take(kv, cause);
+                let announced = announced.and_then(|stored| Some((self.resource_of(kv)?, Ok(stored))));
+                let decoded =
+                    announced.or_else(|| self.decode(kv).map(|(resource, decoded)| (resource.to_owned(), decoded)));
+                let Some((resource, decoded)) = decoded else {
+                    self.hold_orphan(kv.clone());
                     continue;
                 };
-                defines |= resource == definitions::RESOURCE;
+                crds_changed |= resource == definitions::RESOURCE;
                 let Some(resource) = self.resources.get_mut(&resource) else { continue };
-                match read {
+                match decoded {
                     Ok(stored) => resource.put(stored),
                     Err(reason) => {
-                        resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, revision);
-                        self.keep_locked(kv);
+                        resource.mark_unreadable(key_of(kv).unwrap_or_default(), reason, apply_revision);
+                        self.hold_undecrypted(kv);
                         continue;
                     }
                 }
             };
-            delivered += reach.delivered;
-            if reach.disconnected > 0 {
-                metrics::counter!("apiserver_terminated_watchers_total").increment(reach.disconnected as u64);
-                tracing::warn!(watchers = reach.disconnected, "terminated slow watchers");
+            delivered += delivery.delivered;
+            if delivery.disconnected > 0 {
+                metrics::counter!("apiserver_terminated_watchers_total").increment(delivery.disconnected as u64);
+                tracing::warn!(watcher_count = delivery.disconnected, "terminated slow watchers");
             }
         }
         if let Some(span) = span {
             span.attribute("watch.told", i64::try_from(delivered).unwrap_or(i64::MAX));
         }
-        if defines {
-            self.define(revision);
+        if crds_changed {
+            self.sync_crds(apply_revision);
         }
     }
 
     /// Holds a value of a kind that has no CRD yet.
-    fn stray(&mut self, kv: KeyValue) {
+    fn hold_orphan(&mut self, kv: KeyValue) {
         if let Some(key) = key_of(&kv).filter(|key| keys::resources(&self.root, key).next().is_some()) {
-            self.definitions.strays.insert(key.into(), kv);
+            self.definitions.orphans.insert(key.into(), kv);
         }
     }
 
     /// Updates the served resources to match the current CRDs.
-    fn define(&mut self, revision: i64) {
+    fn sync_crds(&mut self, revision: i64) {
         let Some(definitions) = self.resources.get(definitions::RESOURCE) else { return };
         let Some(changes) = self.definitions.update(definitions.objects()) else { return };
         for (name, slot) in changes {
             // Its watches end without an error after their queued events, as upstream's do.
-            let mut before = self.resources.remove(&name);
-            before.iter_mut().for_each(Resource::close_watchers);
+            let mut previous = self.resources.remove(&name);
+            previous.iter_mut().for_each(Resource::close_watchers);
             let Some(slot) = slot else {
                 // Objects outlive a CRD whose finalizer was removed, and the next CRD of that name inherits them.
-                self.resources.extend(before.filter(|before| !before.is_empty()).map(|before| (name, before)));
+                self.resources
+                    .extend(previous.filter(|previous| !previous.is_empty()).map(|previous| (name, previous)));
                 continue;
             };
-            let known: Vec<Arc<Stored>> = before.iter().flat_map(Resource::objects).cloned().collect();
-            let lost = before.as_ref().map(|before| before.unreadable().clone()).unwrap_or_default();
-            let (mut items, mut unreadable) = (Vec::new(), lost);
-            let mut take = |key: &str, read: Result<Stored, String>| match read {
+            let objects: Vec<Arc<Stored>> = previous.iter().flat_map(Resource::objects).cloned().collect();
+            let old_unreadable = previous.as_ref().map(|previous| previous.unreadable().clone()).unwrap_or_default();
+            let (mut items, mut unreadable) = (Vec::new(), old_unreadable);
+            let mut add = |key: &str, decoded: Result<Stored, String>| match decoded {
                 Ok(stored) => items.push(Arc::new(stored)),
                 Err(reason) => _ = unreadable.insert(key.into(), reason),
             };
-            for object in known {
+            for object in objects {
                 // Decode it as if it were read from the store now.
                 let value = object.raw.clone().unwrap_or_else(|| codec::value(&object.value()));
-                let read = slot.codec.read(&object.key, &value, object.revision, object.cause.clone());
-                take(&object.key, read.map_err(|error| error.to_string()));
+                let decoded = slot.codec.read(&object.key, &value, object.revision, object.cause.clone());
+                add(&object.key, decoded.map_err(|error| error.to_string()));
             }
             self.resources.insert(name.clone(), Resource::new(slot));
-            for kv in self.definitions.take(&format!("{}/{name}/", self.root)) {
-                if let Some((_, read)) = self.read(&kv) {
-                    take(key_of(&kv).unwrap_or_default(), read);
+            for kv in self.definitions.take_orphans(&format!("{}/{name}/", self.root)) {
+                if let Some((_, decoded)) = self.decode(&kv) {
+                    add(key_of(&kv).unwrap_or_default(), decoded);
                 }
-                self.keep_locked(&kv);
+                self.hold_undecrypted(&kv);
             }
             items.sort_by(|a, b| a.key.cmp(&b.key));
             if let Some(resource) = self.resources.get_mut(&name) {
@@ -370,21 +373,21 @@ impl State {
     }
 
     /// Returns a stored value's resource, and the decoded value or the decoding error.
-    fn read<'a>(&self, kv: &'a KeyValue) -> Option<(&'a str, Result<Stored, String>)> {
+    fn decode<'a>(&self, kv: &'a KeyValue) -> Option<(&'a str, Result<Stored, String>)> {
         let key = key_of(kv)?;
         let (name, resource) =
             keys::resources(&self.root, key).find_map(|(name, _)| Some((name, self.resources.get(name)?)))?;
         let codec = &resource.slot.codec;
-        let read = self
+        let decoded = self
             .encryption
             .decrypt(&codec.kind.group_resource(), key, &kv.value)
             .and_then(|decrypted| codec.read(key, &decrypted.value, kv.mod_revision, read_cause(kv)));
-        if let Err(error) = &read {
+        if let Err(error) = &decoded {
             tracing::error!(%error, "skipping a stored value that cannot be decoded");
         }
         Some((
             name,
-            read.map_err(|error| match error {
+            decoded.map_err(|error| match error {
                 Error::Value { source, .. } => source.to_string(),
                 other => other.to_string(),
             }),
@@ -401,14 +404,16 @@ impl Drop for State {
 
 /// Returns one codec per storage prefix, for the kind's storage version.
 fn codecs(kinds: &Registry) -> impl Iterator<Item = Codec> {
-    let mut chosen: HashMap<String, Arc<trireme_kinds::Kind>> = HashMap::new();
+    let mut by_storage: HashMap<String, Arc<trireme_kinds::Kind>> = HashMap::new();
     for kind in kinds.iter().filter(|kind| !kind.storage.is_empty()) {
-        let known = chosen.get(&kind.storage).is_some_and(|known| known.api_version() == known.storage_version);
-        if !known {
-            chosen.insert(kind.storage.clone(), kind.clone());
+        let has_storage_version = by_storage.get(&kind.storage).is_some_and(|has_storage_version| {
+            has_storage_version.api_version() == has_storage_version.storage_version
+        });
+        if !has_storage_version {
+            by_storage.insert(kind.storage.clone(), kind.clone());
         }
     }
-    chosen.into_values().map(Codec::new)
+    by_storage.into_values().map(Codec::new)
 }
 
 fn read_cause(kv: &KeyValue) -> Option<Arc<Cause>> {

@@ -19,17 +19,17 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An empty cache of the built-in kinds. Its writer runs on another thread, so time must not be paused while a test
 /// waits for it.
-pub(crate) fn started() -> (Cache, Feeds) {
+pub(crate) fn empty_cache() -> (Cache, Feeds) {
     let kinds = BuiltinKinds { all: Registry::builtin(), disabled: Vec::new(), internal: Vec::new() };
     Cache::start(kinds, "/registry".into(), Encryption::default())
 }
 
 /// An empty cache that has reached a revision, with its feed.
-pub(crate) async fn synced(revision: i64) -> (Cache, mpsc::Sender<Feed>) {
-    let (cache, mut feeds) = started();
+pub(crate) async fn synced_cache(revision: i64) -> (Cache, mpsc::Sender<Feed>) {
+    let (cache, mut feeds) = empty_cache();
     let feed = next_feed(&mut feeds).await;
     feed.send(Feed::Reset { items: Vec::new(), revision, target: revision }).await.unwrap();
-    reached(&cache, revision).await;
+    wait_for_revision(&cache, revision).await;
     (cache, feed)
 }
 
@@ -37,8 +37,8 @@ pub(crate) async fn next_feed(feeds: &mut Feeds) -> mpsc::Sender<Feed> {
     timeout(TIMEOUT, feeds.recv()).await.unwrap().unwrap()
 }
 
-pub(crate) async fn reached(cache: &Cache, revision: i64) {
-    assert!(cache.reached(revision, Instant::now() + TIMEOUT).await, "the cache did not reach {revision}");
+pub(crate) async fn wait_for_revision(cache: &Cache, revision: i64) {
+    assert!(cache.wait_for_revision(revision, Instant::now() + TIMEOUT).await, "the cache did not reach {revision}");
 }
 
 pub(crate) fn codec() -> Codec {
@@ -52,5 +52,5 @@ pub(crate) fn slot() -> Arc<Slot> {
 /// A ConfigMap at a key.
 pub(crate) fn stored(key: &str, revision: i64) -> Stored {
     let name = key.rsplit('/').next().unwrap_or_default();
-    codec().make(key, &json!({"metadata": {"name": name, "namespace": "a"}}), revision, None)
+    codec().build(key, &json!({"metadata": {"name": name, "namespace": "a"}}), revision, None)
 }

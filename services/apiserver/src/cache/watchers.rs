@@ -13,7 +13,7 @@ use crate::contract::Stored;
 
 const NAME: &str = "metadata.name";
 /// The fields by whose value watchers are indexed, most selective first.
-const FIELDS: [&str; 2] = [NAME, NODE_NAME];
+const INDEXED_FIELDS: [&str; 2] = [NAME, NODE_NAME];
 
 type Index = HashMap<Box<str>, Vec<Watcher>>;
 
@@ -30,8 +30,8 @@ pub(super) struct Watcher {
 pub(super) struct Watchers {
     /// Indexed by the single key they select, or by their key prefix up to a slash (a namespace or the resource).
     by_key: Index,
-    /// Indexed by the value they require of one of [`FIELDS`].
-    by_field: [Index; FIELDS.len()],
+    /// Indexed by the value they require of one of [`INDEXED_FIELDS`].
+    by_field: [Index; INDEXED_FIELDS.len()],
     len: usize,
 }
 
@@ -51,8 +51,8 @@ impl Watchers {
 
     pub(super) fn add(&mut self, watcher: Watcher) {
         let selection = watcher.selection.clone();
-        let mut fields = FIELDS.iter().zip(&mut self.by_field);
-        let by_field = fields.find_map(|(field, index)| selection.requires(field).map(|value| (index, value)));
+        let mut fields = INDEXED_FIELDS.iter().zip(&mut self.by_field);
+        let by_field = fields.find_map(|(field, index)| selection.required_value(field).map(|value| (index, value)));
         let (index, entry) = match (&selection.key, by_field) {
             (Some(key), _) => (&mut self.by_key, key.as_str()),
             (None, Some(found)) => found,
@@ -64,19 +64,19 @@ impl Watchers {
 
     /// Dispatches an event to the watchers that match the object's new or previous version.
     pub(super) fn dispatch(&mut self, event: &Arc<Event>) -> Delivery {
-        let mut reach = Delivery::default();
+        let mut delivery = Delivery::default();
         let key = &*event.object.key;
         for end in (0..=key.len()).filter(|end| is_index_key(key, *end)) {
-            self.len -= dispatch(&mut self.by_key, &key[..end], event, &mut reach);
+            self.len -= dispatch(&mut self.by_key, &key[..end], event, &mut delivery);
         }
-        for (field, index) in FIELDS.iter().zip(&mut self.by_field).filter(|(_, index)| !index.is_empty()) {
-            let now = value(&event.object, field);
-            let before = event.previous.as_ref().map(|previous| value(previous, field));
-            for value in before.filter(|before| *before != now).into_iter().chain([now]) {
-                self.len -= dispatch(index, value, event, &mut reach);
+        for (field, index) in INDEXED_FIELDS.iter().zip(&mut self.by_field).filter(|(_, index)| !index.is_empty()) {
+            let new = field_value(&event.object, field);
+            let old = event.previous.as_ref().map(|previous| field_value(previous, field));
+            for value in old.filter(|old| *old != new).into_iter().chain([new]) {
+                self.len -= dispatch(index, value, event, &mut delivery);
             }
         }
-        reach
+        delivery
     }
 
     /// Notifies all watchers that they must relist, and removes them.
@@ -89,15 +89,15 @@ impl Watchers {
 
     /// Removes closed watchers.
     pub(super) fn sweep(&mut self) {
-        let mut left = 0;
+        let mut remaining = 0;
         for index in self.by_field.iter_mut().chain([&mut self.by_key]) {
-            index.retain(|_, here| {
-                here.retain(|watcher| !watcher.events.is_closed());
-                left += here.len();
-                !here.is_empty()
+            index.retain(|_, watchers| {
+                watchers.retain(|watcher| !watcher.events.is_closed());
+                remaining += watchers.len();
+                !watchers.is_empty()
             });
         }
-        self.len = left;
+        self.len = remaining;
     }
 }
 
@@ -105,19 +105,19 @@ impl Watchers {
 
 impl Watcher {
     /// Sends the event if it matches the selection. Returns false if the watcher has closed or is being disconnected.
-    fn dispatch(&self, event: &Arc<Event>, reach: &mut Delivery) -> bool {
+    fn dispatch(&self, event: &Arc<Event>, delivery: &mut Delivery) -> bool {
         if event.revision <= self.after {
             return true;
         }
         let Some(change) = self.selection.change(event) else { return !self.events.is_closed() };
         match self.events.try_send(Dispatch::Event(change, event.clone())) {
             Ok(()) => {
-                reach.delivered += 1;
+                delivery.delivered += 1;
                 true
             }
             Err(TrySendError::Closed(())) => false,
             Err(TrySendError::Full(())) => {
-                reach.disconnected += 1;
+                delivery.disconnected += 1;
                 false
             }
         }
@@ -125,15 +125,15 @@ impl Watcher {
 }
 
 /// Dispatches to the watchers of one index entry. Returns how many of them were removed.
-fn dispatch(index: &mut Index, entry: &str, event: &Arc<Event>, reach: &mut Delivery) -> usize {
-    let Some(here) = index.get_mut(entry) else { return 0 };
-    let before = here.len();
-    here.retain(|watcher| watcher.dispatch(event, reach));
-    let left = here.len();
-    if left == 0 {
+fn dispatch(index: &mut Index, entry: &str, event: &Arc<Event>, delivery: &mut Delivery) -> usize {
+    let Some(watchers) = index.get_mut(entry) else { return 0 };
+    let before = watchers.len();
+    watchers.retain(|watcher| watcher.dispatch(event, delivery));
+    let remaining = watchers.len();
+    if remaining == 0 {
         index.remove(entry);
     }
-    before - left
+    before - remaining
 }
 
 /// Whether this prefix of a key can be an index entry: the whole key, or a part up to a slash.
@@ -146,7 +146,7 @@ fn directory(prefix: &str) -> &str {
     &prefix[..prefix.rfind('/').map_or(0, |at| at + 1)]
 }
 
-fn value<'a>(object: &'a Stored, field: &str) -> &'a str {
+fn field_value<'a>(object: &'a Stored, field: &str) -> &'a str {
     if field == NAME { &object.name } else { object.field(field) }
 }
 
@@ -163,7 +163,7 @@ mod tests {
     fn pod(name: &str, node: &str, revision: i64) -> Arc<Stored> {
         let codec = Codec::new(Registry::builtin().by_resource("", "v1", "pods").unwrap());
         let pod = json!({"metadata": {"name": name, "namespace": "a"}, "spec": {"nodeName": node}});
-        Arc::new(codec.make(&format!("/registry/pods/a/{name}"), &pod, revision, None))
+        Arc::new(codec.build(&format!("/registry/pods/a/{name}"), &pod, revision, None))
     }
 
     fn by_fields(prefix: &str, fields: &str) -> Selection {
@@ -176,7 +176,7 @@ mod tests {
         events
     }
 
-    fn object_for(events: &mut queue::Receiver) -> Option<Change> {
+    fn next_change(events: &mut queue::Receiver) -> Option<Change> {
         let delivered = events.try_recv().ok();
         assert!(events.try_recv().is_err(), "delivered twice");
         delivered.map(|delivered| match delivered {
@@ -189,8 +189,9 @@ mod tests {
     #[test]
     fn node_change_notifies_only_old_and_new_node() {
         let mut watchers = Watchers::default();
-        let mut on = |node: &str| watch(&mut watchers, by_fields("/registry/pods/", &format!("spec.nodeName={node}")));
-        let (mut waiting, mut bound, other) = (on(""), on("n1"), on("n2"));
+        let mut watch_node =
+            |node: &str| watch(&mut watchers, by_fields("/registry/pods/", &format!("spec.nodeName={node}")));
+        let (mut unscheduled, mut bound, other) = (watch_node(""), watch_node("n1"), watch_node("n2"));
         // A closed watcher is removed when an event next reaches it.
         drop(other);
         let event = |node: &str, previous: Option<Arc<Stored>>, deleted| {
@@ -200,16 +201,19 @@ mod tests {
             watchers.dispatch(&event("n1", Some(pod("x", "", 1)), false)),
             Delivery { delivered: 2, disconnected: 0 }
         );
-        assert_eq!((object_for(&mut waiting), object_for(&mut bound)), (Some(Change::Deleted), Some(Change::Added)));
+        assert_eq!(
+            (next_change(&mut unscheduled), next_change(&mut bound)),
+            (Some(Change::Deleted), Some(Change::Added))
+        );
         assert_eq!(watchers.len(), 3);
         assert_eq!(
             watchers.dispatch(&event("n1", Some(pod("x", "n1", 1)), true)),
             Delivery { delivered: 1, disconnected: 0 }
         );
-        assert_eq!((object_for(&mut waiting), object_for(&mut bound)), (None, Some(Change::Deleted)));
+        assert_eq!((next_change(&mut unscheduled), next_change(&mut bound)), (None, Some(Change::Deleted)));
         watchers.dispatch(&event("n2", None, false));
         assert_eq!(watchers.len(), 2);
-        drop(waiting);
+        drop(unscheduled);
         watchers.sweep();
         assert_eq!(watchers.len(), 1);
     }
@@ -217,15 +221,16 @@ mod tests {
     #[test]
     fn watchers_receive_matching_events() {
         let (all, a, b) = ("/registry/pods/", "/registry/pods/a/", "/registry/pods/b/");
-        let one = |name: &str| Selection { key: Some(format!("{a}{name}")), ..by_fields(a, &format!("{NAME}={name}")) };
+        let by_name =
+            |name: &str| Selection { key: Some(format!("{a}{name}")), ..by_fields(a, &format!("{NAME}={name}")) };
         let selections = [
             Selection::all(all),
             Selection::all(a),
             Selection::all(b),
             Selection::all("/registry/pods/a/x"),
             Selection::all(""),
-            one("x"),
-            one("y"),
+            by_name("x"),
+            by_name("y"),
             by_fields(all, "metadata.name=x"),
             by_fields(all, "metadata.name=x,spec.nodeName=n1"),
             by_fields(a, "spec.nodeName=n1"),
@@ -234,7 +239,7 @@ mod tests {
             by_fields(all, "spec.nodeName!=n1"),
             by_fields(all, "spec.nodeName="),
         ];
-        for (name, before, now, deleted) in [
+        for (name, old_node, new_node, deleted) in [
             ("x", None, "", false),
             ("x", None, "n1", false),
             ("x", Some(""), "n1", false),
@@ -242,13 +247,14 @@ mod tests {
             ("y", Some("n1"), "n1", false),
             ("x", Some("n1"), "n1", true),
         ] {
-            let previous = before.map(|node| pod(name, node, 1));
-            let event = Arc::new(Event::new(2, pod(name, now, 2), previous, deleted));
+            let previous = old_node.map(|node| pod(name, node, 1));
+            let event = Arc::new(Event::new(2, pod(name, new_node, 2), previous, deleted));
             let mut watchers = Watchers::default();
-            let mut watches: Vec<_> = selections.iter().map(|one| watch(&mut watchers, one.clone())).collect();
+            let mut watches: Vec<_> =
+                selections.iter().map(|selection| watch(&mut watchers, selection.clone())).collect();
             watchers.dispatch(&event);
             for (selection, events) in selections.iter().zip(&mut watches) {
-                assert_eq!(object_for(events), selection.change(&event), "{event:?} {selection:?}");
+                assert_eq!(next_change(events), selection.change(&event), "{event:?} {selection:?}");
             }
         }
     }

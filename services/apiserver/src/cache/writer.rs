@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use trireme_service::actor::{self, Address, Limits};
 
 use super::state::{Shared, State};
-use super::{Begin, Selection, Subscription, TooOld};
+use super::{Selection, Subscription, TooOld, WatchStart};
 use crate::storage::Encryption;
 use crate::storage::follow::Feed;
 
@@ -39,15 +39,15 @@ pub(super) struct Writer {
 
 /// Starts a watch.
 #[derive(Clone, Message)]
-#[rtype(result = "Result<Subscription, NotSubscribed>")]
+#[rtype(result = "Result<Subscription, SubscribeError>")]
 pub(super) struct Subscribe {
     pub(super) resource: String,
     pub(super) selection: std::sync::Arc<Selection>,
-    pub(super) begin: Begin,
+    pub(super) start: WatchStart,
 }
 
 /// Why a watch was not started.
-pub(super) enum NotSubscribed {
+pub(super) enum SubscribeError {
     TooOld(TooOld),
     /// The cache is being refilled, so a snapshot would lack objects.
     NotSynced,
@@ -62,36 +62,36 @@ struct Batch(Vec<Feed>);
 
 impl Writer {
     pub(super) fn spawn(shared: Shared) -> (Address<Self>, Feeds) {
-        let (feeds, requested) = mpsc::channel(1);
+        let (feeds, feeds_rx) = mpsc::channel(1);
         let create = move || Self {
             encryption: shared.encryption.clone(),
             plugin_responses: Some(shared.encryption.plugin_responses()),
             state: State::new(shared.clone()),
             feeds: feeds.clone(),
         };
-        (actor::spawn("watch cache", create, Limits { mailbox: MAILBOX_CAPACITY, ..Limits::default() }), requested)
+        (actor::spawn("watch cache", create, Limits { mailbox: MAILBOX_CAPACITY, ..Limits::default() }), feeds_rx)
     }
 
     /// Retries undecryptable values each time that a KMS plugin responds, until none is left.
-    fn retry_locked(&mut self, context: &mut Context<Self>) {
-        let Some(mut responses) = self.plugin_responses.take_if(|_| self.state.has_locked()) else { return };
+    fn retry_undecrypted(&mut self, context: &mut Context<Self>) {
+        let Some(mut responses) = self.plugin_responses.take_if(|_| self.state.has_undecrypted()) else { return };
         let responded = async move {
             // `Encryption` holds the sender, so the channel stays open.
             let _ = responses.changed().await;
             responses
         };
         let keys_fetched = responded.into_actor(self).then(|responses, writer: &mut Self, _| {
-            let (encryption, values) = (writer.encryption.clone(), writer.state.locked_values());
+            let (encryption, values) = (writer.encryption.clone(), writer.state.undecrypted_values());
             let fetch = async move {
-                encryption.fetch_key(values.iter()).await;
+                encryption.fetch_keys(values.iter()).await;
                 responses
             };
             fetch.into_actor(writer)
         });
         context.spawn(keys_fetched.map(|responses, writer: &mut Self, context| {
-            writer.state.unlock();
+            writer.state.retry_decryption();
             writer.plugin_responses = Some(responses);
-            writer.retry_locked(context);
+            writer.retry_undecrypted(context);
         }));
     }
 }
@@ -108,7 +108,7 @@ impl Actor for Writer {
 impl StreamHandler<Batch> for Writer {
     fn handle(&mut self, Batch(batch): Batch, context: &mut Context<Self>) {
         self.state.apply(batch);
-        self.retry_locked(context);
+        self.retry_undecrypted(context);
     }
 
     /// The server is shutting down. Its watchers have whole revisions, so they can resume on another server.
@@ -119,14 +119,14 @@ impl StreamHandler<Batch> for Writer {
 }
 
 impl Handler<Subscribe> for Writer {
-    type Result = Result<Subscription, NotSubscribed>;
+    type Result = Result<Subscription, SubscribeError>;
 
-    fn handle(&mut self, Subscribe { resource, selection, begin }: Subscribe, _: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, Subscribe { resource, selection, start }: Subscribe, _: &mut Context<Self>) -> Self::Result {
         if !self.state.is_synced() {
-            return Err(NotSubscribed::NotSynced);
+            return Err(SubscribeError::NotSynced);
         }
-        let subscribed = self.state.subscribe(resource, selection, begin).ok_or(NotSubscribed::UnknownResource)?;
-        subscribed.map_err(NotSubscribed::TooOld)
+        let subscribed = self.state.subscribe(resource, selection, start).ok_or(SubscribeError::UnknownResource)?;
+        subscribed.map_err(SubscribeError::TooOld)
     }
 }
 
@@ -141,7 +141,7 @@ fn batches(feeds: mpsc::Sender<mpsc::Sender<Feed>>, encryption: Encryption) -> i
             if feed.recv_many(&mut batch, MAX_BATCH).await == 0 {
                 break;
             }
-            encryption.fetch_key(batch.iter().flat_map(Feed::values)).await;
+            encryption.fetch_keys(batch.iter().flat_map(Feed::values)).await;
             yield Batch(batch);
         }
     }
@@ -155,7 +155,7 @@ mod tests {
     use trireme_proto::mvccpb::{Event, KeyValue};
 
     use super::*;
-    use crate::cache::testing::{TIMEOUT, next_feed, reached, started};
+    use crate::cache::testing::{TIMEOUT, empty_cache, next_feed, wait_for_revision};
     use crate::cache::{Cache, Dispatch};
 
     const PREFIX: &str = "/registry/configmaps/";
@@ -175,22 +175,22 @@ mod tests {
         snapshot.items.range("", "").map(|object| object.name.to_string()).collect()
     }
 
-    async fn watch(cache: &Cache, begin: Begin) -> Subscription {
-        let subscribed = cache.subscribe("configmaps", Selection::all(PREFIX).into(), begin);
+    async fn watch(cache: &Cache, start: WatchStart) -> Subscription {
+        let subscribed = cache.subscribe("configmaps", Selection::all(PREFIX).into(), start);
         timeout(TIMEOUT, subscribed).await.unwrap().unwrap().unwrap()
     }
 
     #[tokio::test]
-    async fn the_cache_converges_after_a_panic() {
-        let (cache, mut feeds) = started();
+    async fn cache_converges_after_a_panic() {
+        let (cache, mut feeds) = empty_cache();
         let feed = next_feed(&mut feeds).await;
         feed.send(Feed::Reset { items: vec![config_map("x", 5)], revision: 5, target: 5 }).await.unwrap();
         feed.send(created("y", 6)).await.unwrap();
-        reached(&cache, 6).await;
-        let (mut before, edition) = (watch(&cache, Begin::Now).await, cache.edition("configmaps"));
+        wait_for_revision(&cache, 6).await;
+        let (mut old_watch, snapshot_id) = (watch(&cache, WatchStart::Now).await, cache.snapshot_id("configmaps"));
 
         cache.writer.inject_panic().await;
-        assert!(matches!(before.events.recv().await, Some(Dispatch::Expired)), "the watcher must relist");
+        assert!(matches!(old_watch.events.recv().await, Some(Dispatch::Expired)), "the watcher must relist");
         timeout(TIMEOUT, feed.closed()).await.expect("the old feed ends");
         assert!(!cache.head().synced);
 
@@ -198,34 +198,37 @@ mod tests {
         // back in time.
         let feed = next_feed(&mut feeds).await;
         feed.send(Feed::Reset { items: vec![config_map("x", 5)], revision: 5, target: 7 }).await.unwrap();
-        let early =
-            Subscribe { resource: "configmaps".into(), selection: Selection::all(PREFIX).into(), begin: Begin::Now };
-        assert!(matches!(cache.writer.send(early).await, Ok(Err(NotSubscribed::NotSynced))));
-        let mut waiting = Box::pin(watch(&cache, Begin::Now));
+        let early = Subscribe {
+            resource: "configmaps".into(),
+            selection: Selection::all(PREFIX).into(),
+            start: WatchStart::Now,
+        };
+        assert!(matches!(cache.writer.send(early).await, Ok(Err(SubscribeError::NotSynced))));
+        let mut waiting = Box::pin(watch(&cache, WatchStart::Now));
         assert!(waiting.as_mut().now_or_never().is_none());
         assert_eq!(names(&cache), ["x", "y"]);
 
         feed.send(created("y", 6)).await.unwrap();
         feed.send(created("z", 7)).await.unwrap();
-        reached(&cache, 7).await;
+        wait_for_revision(&cache, 7).await;
         assert_eq!(names(&cache), ["x", "y", "z"]);
-        assert!(cache.edition("configmaps") > edition, "derived data is rebuilt");
-        let mut after = waiting.await;
-        assert_eq!(after.snapshot.unwrap().items.range("", "").count(), 3);
-        let resumed = watch(&cache, Begin::After(6)).await;
+        assert!(cache.snapshot_id("configmaps") > snapshot_id, "derived data is rebuilt");
+        let mut new_watch = waiting.await;
+        assert_eq!(new_watch.snapshot.unwrap().items.range("", "").count(), 3);
+        let resumed = watch(&cache, WatchStart::After(6)).await;
         assert_eq!(resumed.backlog.iter().map(|(_, event)| event.revision).collect::<Vec<_>>(), [7]);
         feed.send(created("w", 8)).await.unwrap();
-        let next = timeout(TIMEOUT, after.events.recv()).await.unwrap();
+        let next = timeout(TIMEOUT, new_watch.events.recv()).await.unwrap();
         assert!(matches!(next, Some(Dispatch::Event(_, event)) if event.revision == 8));
     }
 
     #[tokio::test]
-    async fn a_change_wakes_only_those_who_wait_for_its_resource() {
-        let (cache, mut feeds) = started();
+    async fn change_notifies_only_waiters_of_its_resource() {
+        let (cache, mut feeds) = empty_cache();
         let feed = next_feed(&mut feeds).await;
         feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
-        reached(&cache, 5).await;
-        let changed = |resource| Box::pin(cache.changed(resource, cache.edition(resource)));
+        wait_for_revision(&cache, 5).await;
+        let changed = |resource| Box::pin(cache.changed(resource, cache.snapshot_id(resource)));
         let (mut waiting, late, secrets) = (changed("configmaps"), changed("configmaps"), changed("secrets"));
         assert!(waiting.as_mut().now_or_never().is_none());
         feed.send(created("x", 6)).await.unwrap();
@@ -237,10 +240,10 @@ mod tests {
 
     #[tokio::test]
     async fn watches_end_without_an_error_at_shutdown() {
-        let (cache, mut feeds) = started();
+        let (cache, mut feeds) = empty_cache();
         let feed = next_feed(&mut feeds).await;
         feed.send(Feed::Reset { items: Vec::new(), revision: 5, target: 5 }).await.unwrap();
-        let mut subscription = watch(&cache, Begin::Now).await;
+        let mut subscription = watch(&cache, WatchStart::Now).await;
         drop(feed);
         assert!(timeout(TIMEOUT, subscription.events.recv()).await.unwrap().is_none());
     }

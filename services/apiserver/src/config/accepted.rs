@@ -1,4 +1,5 @@
-//! Flags of kube-apiserver that are accepted without effect, because the behavior is always on or its absence is harmless.
+//! Flags of kube-apiserver that are accepted without effect, because the behavior is always on or its absence is
+//! harmless.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -20,7 +21,7 @@ pub(crate) struct AcceptedArgs {
     #[arg(long, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     watch_cache: Option<bool>,
     /// Ignored: the watch cache holds every kind.
-    #[arg(long, value_delimiter = ',', value_parser = cache_size)]
+    #[arg(long, value_delimiter = ',', value_parser = parse_cache_size)]
     watch_cache_sizes: Vec<String>,
     /// Ignored, as in kube-apiserver.
     #[arg(long)]
@@ -78,7 +79,7 @@ pub(crate) struct AcceptedArgs {
     audit_webhook_version: Option<String>,
 }
 
-fn cache_size(text: &str) -> Result<String, String> {
+fn parse_cache_size(text: &str) -> Result<String, String> {
     let size = text.split_once('#').and_then(|(_, size)| size.parse::<u32>().ok());
     size.map(|_| text.to_owned()).ok_or_else(|| format!("invalid value of watch cache size: {text}"))
 }
@@ -89,14 +90,15 @@ mod tests {
 
     use crate::config::Config;
 
-    fn is_taken(flags: &[&str]) -> bool {
-        Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).is_ok_and(|config| config.check().is_ok())
+    fn is_accepted(flags: &[&str]) -> bool {
+        Config::try_parse_from([&["trireme-apiserver"][..], flags].concat())
+            .is_ok_and(|config| config.validate().is_ok())
     }
 
     /// Flags as kubespray, kops and the CIS benchmark set them.
     #[test]
     fn accepts_common_upstream_flags() {
-        assert!(is_taken(&[
+        assert!(is_accepted(&[
             "--profiling=false",
             "--storage-backend=etcd3",
             "--service-account-lookup=true",
@@ -126,7 +128,7 @@ mod tests {
             "--service-account-max-token-expiration=1m",
             "--service-account-jwks-uri=http://a",
         ] {
-            assert!(!is_taken(&[flag]), "{flag}");
+            assert!(!is_accepted(&[flag]), "{flag}");
         }
     }
 }

@@ -26,8 +26,8 @@ pub(crate) struct AuditArgs {
     #[arg(long, default_value_t = 100)]
     pub(crate) audit_log_maxbackup: usize,
     /// Whether a response waits until its audit event is written.
-    #[arg(long, value_enum, default_value_t = Mode::Blocking)]
-    pub(crate) audit_log_mode: Mode,
+    #[arg(long, value_enum, default_value_t = AuditMode::Blocking)]
+    pub(crate) audit_log_mode: AuditMode,
     /// Number of events buffered for the log in batch mode. Further events are dropped.
     #[arg(long, default_value_t = 10_000)]
     pub(crate) audit_log_batch_buffer_size: usize,
@@ -49,7 +49,8 @@ pub(crate) struct AuditArgs {
     /// Truncate oversized events in the log.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_log_truncate_enabled: bool,
-    /// Maximum event size for the log, in bytes. A larger event loses its objects, and is dropped if it is still too large.
+    /// Maximum event size for the log, in bytes. A larger event loses its objects, and is dropped if it is still too
+    /// large.
     #[arg(long, default_value_t = 100 << 10)]
     pub(crate) audit_log_truncate_max_event_size: usize,
     /// Must be at least the maximum event size. It has no other effect, since events are truncated one by one.
@@ -63,8 +64,8 @@ pub(crate) struct AuditArgs {
     #[arg(long, default_value = "10s", value_parser = parse_duration)]
     pub(crate) audit_webhook_initial_backoff: Duration,
     /// Whether a response waits until the webhook has received its audit event.
-    #[arg(long, value_enum, default_value_t = Mode::Batch)]
-    pub(crate) audit_webhook_mode: Mode,
+    #[arg(long, value_enum, default_value_t = AuditMode::Batch)]
+    pub(crate) audit_webhook_mode: AuditMode,
     /// Number of events buffered for the webhook in batch mode. Further events are dropped.
     #[arg(long, default_value_t = 10_000)]
     pub(crate) audit_webhook_batch_buffer_size: usize,
@@ -86,8 +87,8 @@ pub(crate) struct AuditArgs {
     /// Truncate oversized events for the webhook.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) audit_webhook_truncate_enabled: bool,
-    /// Maximum event size for the webhook, in bytes. A larger event loses its objects, and is dropped if it is still too
-    /// large.
+    /// Maximum event size for the webhook, in bytes. A larger event loses its objects, and is dropped if it is still
+    /// too large.
     #[arg(long, default_value_t = 100 << 10)]
     pub(crate) audit_webhook_truncate_max_event_size: usize,
     /// Must be at least the maximum event size. It has no other effect, since events are truncated one by one.
@@ -97,7 +98,7 @@ pub(crate) struct AuditArgs {
 
 /// Whether responses wait until their audit events are recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(crate) enum Mode {
+pub(crate) enum AuditMode {
     /// Events are buffered, and dropped if the buffer is full.
     Batch,
     /// Responses wait until their events are recorded.
@@ -110,13 +111,13 @@ pub(crate) enum Mode {
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct BackendOptions {
     /// Whether responses wait.
-    pub(crate) mode: Mode,
-    /// The number of events buffered in [`Mode::Batch`].
-    pub(crate) buffer: usize,
+    pub(crate) mode: AuditMode,
+    /// The number of events buffered in [`AuditMode::Batch`].
+    pub(crate) buffer_size: usize,
     /// The maximum batch size.
-    pub(crate) batch: usize,
+    pub(crate) max_batch_size: usize,
     /// How long to wait for a batch to fill.
-    pub(crate) wait: Duration,
+    pub(crate) max_wait: Duration,
     /// The rate limit: batches per second, and the burst size.
     pub(crate) throttle: Option<(f64, u32)>,
     /// The maximum event size. A larger event loses its objects.
@@ -127,11 +128,11 @@ pub(crate) struct BackendOptions {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Rotation {
     /// The maximum file size in bytes.
-    pub(crate) size: u64,
+    pub(crate) max_bytes: u64,
     /// Days to retain rotated files; 0 retains them forever.
-    pub(crate) days: u32,
+    pub(crate) max_age_days: u32,
     /// The number of rotated files to retain; 0 retains all.
-    pub(crate) files: usize,
+    pub(crate) max_backups: usize,
 }
 
 // === impl AuditArgs ===
@@ -141,8 +142,9 @@ impl AuditArgs {
     #[must_use]
     pub(crate) fn rotation(&self) -> Rotation {
         const MEGABYTE: u64 = 1 << 20;
-        let size = if self.audit_log_maxsize == 0 { u64::MAX } else { u64::from(self.audit_log_maxsize) * MEGABYTE };
-        Rotation { size, days: self.audit_log_maxage, files: self.audit_log_maxbackup }
+        let max_bytes =
+            if self.audit_log_maxsize == 0 { u64::MAX } else { u64::from(self.audit_log_maxsize) * MEGABYTE };
+        Rotation { max_bytes, max_age_days: self.audit_log_maxage, max_backups: self.audit_log_maxbackup }
     }
 
     /// The log backend's settings.
@@ -150,14 +152,14 @@ impl AuditArgs {
         let throttle = (self.audit_log_batch_throttle_qps, self.audit_log_batch_throttle_burst);
         let options = BackendOptions {
             mode: self.audit_log_mode,
-            buffer: self.audit_log_batch_buffer_size,
-            batch: self.audit_log_batch_max_size,
-            wait: self.audit_log_batch_max_wait,
+            buffer_size: self.audit_log_batch_buffer_size,
+            max_batch_size: self.audit_log_batch_max_size,
+            max_wait: self.audit_log_batch_max_wait,
             throttle: self.audit_log_batch_throttle_enable.then_some(throttle),
             max_event_bytes: self.audit_log_truncate_enabled.then_some(self.audit_log_truncate_max_event_size),
         };
         let sizes = (self.audit_log_truncate_max_event_size, self.audit_log_truncate_max_batch_size);
-        check("log", &options, sizes).map(|()| options)
+        validate("log", &options, sizes).map(|()| options)
     }
 
     /// The webhook backend's settings.
@@ -165,37 +167,43 @@ impl AuditArgs {
         let throttle = (self.audit_webhook_batch_throttle_qps, self.audit_webhook_batch_throttle_burst);
         let options = BackendOptions {
             mode: self.audit_webhook_mode,
-            buffer: self.audit_webhook_batch_buffer_size,
-            batch: self.audit_webhook_batch_max_size,
-            wait: self.audit_webhook_batch_max_wait,
+            buffer_size: self.audit_webhook_batch_buffer_size,
+            max_batch_size: self.audit_webhook_batch_max_size,
+            max_wait: self.audit_webhook_batch_max_wait,
             throttle: self.audit_webhook_batch_throttle_enable.then_some(throttle),
             max_event_bytes: self.audit_webhook_truncate_enabled.then_some(self.audit_webhook_truncate_max_event_size),
         };
         let sizes = (self.audit_webhook_truncate_max_event_size, self.audit_webhook_truncate_max_batch_size);
-        check("webhook", &options, sizes).map(|()| options)
+        validate("webhook", &options, sizes).map(|()| options)
     }
 }
 
 /// Rejects invalid numeric settings.
-fn check(name: &str, options: &BackendOptions, (event, batch): (usize, usize)) -> Result<(), String> {
-    let positive = |what: &str, value: f64| match value > 0.0 {
+fn validate(
+    name: &str,
+    options: &BackendOptions,
+    (max_event_size, max_batch_size): (usize, usize),
+) -> Result<(), String> {
+    let positive = |setting: &str, value: f64| match value > 0.0 {
         true => Ok(()),
-        false => Err(format!("invalid audit batch {name} {what} {value}, must be a positive number")),
+        false => Err(format!("invalid audit batch {name} {setting} {value}, must be a positive number")),
     };
-    if options.mode == Mode::Batch {
-        positive("buffer size", options.buffer as f64)?;
-        positive("max batch size", options.batch as f64)?;
+    if options.mode == AuditMode::Batch {
+        positive("buffer size", options.buffer_size as f64)?;
+        positive("max batch size", options.max_batch_size as f64)?;
         if let Some((rate, burst)) = options.throttle {
             positive("throttle QPS", rate)?;
             positive("throttle burst", f64::from(burst))?;
         }
     }
-    if event == 0 {
-        return Err(format!("invalid audit truncate {name} max event size {event}, must be a positive number"));
+    if max_event_size == 0 {
+        return Err(format!(
+            "invalid audit truncate {name} max event size {max_event_size}, must be a positive number"
+        ));
     }
-    if batch < event {
-        let reason = format!("must be greater than max event size ({event})");
-        return Err(format!("invalid audit truncate {name} max batch size {batch}, {reason}"));
+    if max_batch_size < max_event_size {
+        let reason = format!("must be greater than max event size ({max_event_size})");
+        return Err(format!("invalid audit truncate {name} max batch size {max_batch_size}, {reason}"));
     }
     Ok(())
 }

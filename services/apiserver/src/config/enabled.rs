@@ -14,7 +14,7 @@ const FLOW_CONTROL: &str = "flowcontrol.apiserver.k8s.io/v1";
 type VersionPredicate = fn(&str) -> bool;
 
 /// The named sets of versions, with their predicates. Later sets take precedence.
-const SETS: [(&str, VersionPredicate); 4] = [
+const VERSION_SETS: [(&str, VersionPredicate); 4] = [
     ("api/all", |_| true),
     ("api/ga", |version| !is_prerelease(version)),
     ("api/beta", |version| version.contains("beta")),
@@ -27,8 +27,8 @@ pub(crate) struct EnabledArgs {
     /// Feature gates, each as name=true or name=false. An unsupported value is rejected.
     #[arg(long, value_delimiter = ',')]
     feature_gates: Vec<String>,
-    /// Built-in APIs, each as key=true or key=false: api/all, api/ga, api/beta, api/alpha, a version (apps/v1) or a resource of one
-    /// (apps/v1/deployments).
+    /// Built-in APIs, each as key=true or key=false: api/all, api/ga, api/beta, api/alpha, a version (apps/v1) or a
+    /// resource of one (apps/v1/deployments).
     #[arg(long, value_delimiter = ',')]
     runtime_config: Vec<String>,
 }
@@ -36,53 +36,55 @@ pub(crate) struct EnabledArgs {
 // === impl EnabledArgs ===
 
 impl EnabledArgs {
-    /// Rejects unsupported settings. `is_fair` is whether priority and fairness is enabled.
-    pub(super) fn check(&self, is_fair: bool) -> Result<(), String> {
-        features::check(&self.feature_gates)?;
-        let wanted = self.wanted();
+    /// Rejects unsupported settings. `fairness_enabled` is whether priority and fairness is enabled.
+    pub(super) fn validate(&self, fairness_enabled: bool) -> Result<(), String> {
+        features::validate(&self.feature_gates)?;
+        let overrides = self.overrides();
         // The first key that is set decides, as in upstream.
-        let first = [FLOW_CONTROL, "api/ga", "api/all"].into_iter().find_map(|key| Some((key, *wanted.get(key)?)));
-        if let Some((key, "false")) = first.filter(|_| is_fair) {
+        let first = [FLOW_CONTROL, "api/ga", "api/all"].into_iter().find_map(|key| Some((key, *overrides.get(key)?)));
+        if let Some((key, "false")) = first.filter(|_| fairness_enabled) {
             return Err(format!("--runtime-config={key}=false conflicts with --enable-priority-and-fairness=true"));
         }
-        self.unserved(Registry::builtin()).map(drop)
+        self.disabled_kinds(Registry::builtin()).map(drop)
     }
 
     /// The built-in kinds that are disabled.
-    pub(crate) fn unserved(&self, builtin: &Registry) -> Result<Vec<Arc<Kind>>, String> {
-        let wanted = self.wanted();
-        if wanted.len() == 1 && wanted.get("api/all") == Some(&"false") {
+    pub(crate) fn disabled_kinds(&self, builtin: &Registry) -> Result<Vec<Arc<Kind>>, String> {
+        let overrides = self.overrides();
+        if overrides.len() == 1 && overrides.get("api/all") == Some(&"false") {
             return Err("invalid runtime-config with only api/all=false".to_owned());
         }
         let mut versions: BTreeMap<(&str, &str), bool> =
             builtin.iter().map(|kind| ((kind.group.as_str(), kind.version.as_str()), true)).collect();
         let mut resources: BTreeMap<(&str, &str, &str), bool> = BTreeMap::new();
-        for (key, is_of) in SETS {
-            let Some(value) = wanted.get(key) else { continue };
-            let is_on = match *value {
+        for (key, in_set) in VERSION_SETS {
+            let Some(value) = overrides.get(key) else { continue };
+            let enabled = match *value {
                 "true" => true,
                 "false" => false,
                 other => return Err(format!("invalid value {key}={other}")),
             };
             for ((_, version), served) in &mut versions {
-                if is_of(version) {
-                    *served = is_on;
+                if in_set(version) {
+                    *served = enabled;
                 }
             }
         }
-        for (key, value) in wanted.iter().filter(|(key, _)| !SETS.iter().any(|(set, _)| *set == key.as_str())) {
+        for (key, value) in
+            overrides.iter().filter(|(key, _)| !VERSION_SETS.iter().any(|(set, _)| *set == key.as_str()))
+        {
             let parts: Vec<&str> = key.split('/').collect();
             let (group, version, resource) = match parts.as_slice() {
                 [group, version] => (*group, *version, None),
                 [group, version, resource] => (*group, *version, Some(*resource)),
                 _ => return Err(format!("runtime-config invalid key {key}")),
             };
-            let is_on = match *value {
+            let enabled = match *value {
                 "" => true,
                 text => parse_bool(text).map_err(|reason| format!("invalid value of {key}: {text}, err: {reason}"))?,
             };
             if !versions.contains_key(&(group, version)) {
-                if !is_on && is_prerelease(version) {
+                if !enabled && is_prerelease(version) {
                     // No such version is served here anyway.
                     continue;
                 }
@@ -92,33 +94,33 @@ impl EnabledArgs {
                 });
             }
             match resource {
-                None => _ = versions.insert((group, version), is_on),
+                None => _ = versions.insert((group, version), enabled),
                 Some(resource) if resource.chars().any(char::is_uppercase) => {
                     let reason = "group/version/resource and resource is always lowercase plural";
                     return Err(format!("invalid key {key}: {reason}, not {resource:?}"));
                 }
-                Some(resource) => _ = resources.insert((group, version, resource), is_on),
+                Some(resource) => _ = resources.insert((group, version, resource), enabled),
             }
         }
-        let is_off = |kind: &&Arc<Kind>| {
+        let is_disabled = |kind: &&Arc<Kind>| {
             let (group, version) = (kind.group.as_str(), kind.version.as_str());
-            let own = resources.get(&(group, version, kind.plural.as_str()));
-            own.or_else(|| versions.get(&(group, version))) == Some(&false)
+            let resource_setting = resources.get(&(group, version, kind.plural.as_str()));
+            resource_setting.or_else(|| versions.get(&(group, version))) == Some(&false)
         };
-        Ok(builtin.iter().filter(is_off).cloned().collect())
+        Ok(builtin.iter().filter(is_disabled).cloned().collect())
     }
 
     /// The last value given for each key.
-    fn wanted(&self) -> BTreeMap<String, &str> {
+    fn overrides(&self) -> BTreeMap<String, &str> {
         let pairs = self.runtime_config.iter().filter(|pair| !pair.trim().is_empty());
         let pairs = pairs.map(|pair| pair.split_once('=').unwrap_or((pair, "")));
         let pairs = pairs.map(|(key, value)| (key.trim(), value.trim()));
-        pairs.filter(|(key, _)| *key != "api/legacy").map(|(key, value)| (without_core(key), value)).collect()
+        pairs.filter(|(key, _)| *key != "api/legacy").map(|(key, value)| (normalize_core_key(key), value)).collect()
     }
 }
 
 /// The core group has no name. A setting for it applies to its only version, as in upstream.
-fn without_core(key: &str) -> String {
+fn normalize_core_key(key: &str) -> String {
     let version = key.strip_prefix("api/").unwrap_or(key);
     if version == "v1" || version.starts_with("v1/") { "/v1".to_owned() } else { key.to_owned() }
 }
@@ -140,19 +142,19 @@ mod tests {
 
     /// Whether these are served.
     fn served<const N: usize>(flag: &str, resources: [(&str, &str, &str); N]) -> [bool; N] {
-        let off = args(&[&format!("--runtime-config={flag}")]).unserved(Registry::builtin()).unwrap();
+        let disabled = args(&[&format!("--runtime-config={flag}")]).disabled_kinds(Registry::builtin()).unwrap();
         resources.map(|(group, version, plural)| {
             assert!(Registry::builtin().by_resource(group, version, plural).is_some(), "{group}/{version}/{plural}");
-            !off.iter().any(|kind| (&*kind.group, &*kind.version, &*kind.plural) == (group, version, plural))
+            !disabled.iter().any(|kind| (&*kind.group, &*kind.version, &*kind.plural) == (group, version, plural))
         })
     }
 
     /// Based on upstream's `TestParseRuntimeConfig`.
     #[test]
     fn more_specific_keys_take_precedence() {
-        let (sets, jobs, pods) = (("apps", "v1", "daemonsets"), ("batch", "v1", "jobs"), ("", "v1", "pods"));
+        let (daemon_sets, jobs, pods) = (("apps", "v1", "daemonsets"), ("batch", "v1", "jobs"), ("", "v1", "pods"));
         let deployments = ("apps", "v1", "deployments");
-        for (flag, is) in [
+        for (flag, expected) in [
             ("", [true, true, true, true]),
             ("api/all=true,api/beta=false", [true, true, true, true]),
             ("apps/v1=false", [false, false, true, true]),
@@ -165,30 +167,30 @@ mod tests {
             // These versions are not served, so nothing is disabled.
             ("resource.k8s.io/v1beta1=false,internal.apiserver.k8s.io/v1alpha1=false", [true, true, true, true]),
         ] {
-            assert_eq!(served(flag, [sets, deployments, jobs, pods]), is, "{flag}");
+            assert_eq!(served(flag, [daemon_sets, deployments, jobs, pods]), expected, "{flag}");
         }
     }
 
     /// The messages are upstream's.
     #[test]
     fn rejects_unknown_apis() {
-        let fair = "conflicts with --enable-priority-and-fairness=true";
+        let conflict = "conflicts with --enable-priority-and-fairness=true";
         for (flag, reason) in [
             ("nope/v1=true", "unknown api groups nope/v1".to_owned()),
             ("apps/v9=true", "group version apps/v9 that has not been registered".to_owned()),
             ("apps/v1/a/b=true", "runtime-config invalid key apps/v1/a/b".to_owned()),
             ("api/beta=x", "invalid value api/beta=x".to_owned()),
-            ("api/all=false", format!("--runtime-config=api/all=false {fair}")),
+            ("api/all=false", format!("--runtime-config=api/all=false {conflict}")),
             (
                 "flowcontrol.apiserver.k8s.io/v1=false,api/all=true",
-                format!("--runtime-config={FLOW_CONTROL}=false {fair}"),
+                format!("--runtime-config={FLOW_CONTROL}=false {conflict}"),
             ),
         ] {
-            assert_eq!(args(&[&format!("--runtime-config={flag}")]).check(true), Err(reason));
+            assert_eq!(args(&[&format!("--runtime-config={flag}")]).validate(true), Err(reason));
         }
         let all = args(&["--runtime-config=api/all=false"]);
-        assert_eq!(all.check(false), Err("invalid runtime-config with only api/all=false".to_owned()));
+        assert_eq!(all.validate(false), Err("invalid runtime-config with only api/all=false".to_owned()));
         let others = args(&["--runtime-config=api/all=false", "--runtime-config=flowcontrol.apiserver.k8s.io/v1=true"]);
-        assert_eq!(others.check(true), Ok(()));
+        assert_eq!(others.validate(true), Ok(()));
     }
 }

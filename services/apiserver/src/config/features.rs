@@ -6,8 +6,8 @@ use trireme_machinery::go::quote;
 const GATES: &str = include_str!("features.txt");
 
 /// Rejects unknown gates and unsupported values.
-pub(super) fn check(gates: &[String]) -> Result<(), String> {
-    gates.iter().filter(|gate| !gate.trim().is_empty()).try_for_each(|gate| check_gate(gate))
+pub(super) fn validate(gates: &[String]) -> Result<(), String> {
+    gates.iter().filter(|gate| !gate.trim().is_empty()).try_for_each(|gate| validate_gate(gate))
 }
 
 /// Like Go's `strconv.ParseBool`, with the same error message.
@@ -19,7 +19,7 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
     }
 }
 
-fn check_gate(gate: &str) -> Result<(), String> {
+fn validate_gate(gate: &str) -> Result<(), String> {
     let (component, gate) = gate.split_once(':').unwrap_or(("kube", gate));
     if component.trim() != "kube" {
         return Err(format!("component not registered: {}", component.trim()));
@@ -28,14 +28,14 @@ fn check_gate(gate: &str) -> Result<(), String> {
         return Err(format!("missing bool value for {}", gate.trim()));
     };
     let (name, value) = (name.trim(), value.trim());
-    let wanted = parse_bool(value).map_err(|reason| format!("invalid value of {name}={value}, err: {reason}"))?;
+    let requested = parse_bool(value).map_err(|reason| format!("invalid value of {name}={value}, err: {reason}"))?;
     let state = state(name).ok_or_else(|| format!("unrecognized feature gate: {name}"))?;
-    let rejected = format!("cannot set feature gate {name} to {wanted}");
-    match (state, wanted) {
+    let prefix = format!("cannot set feature gate {name} to {requested}");
+    match (state, requested) {
         ("any", _) | ("on" | "on locked", true) | ("off" | "off locked", false) => Ok(()),
-        ("on locked" | "off locked", _) => Err(format!("{rejected}, feature is locked to {}", !wanted)),
-        ("on" | "off", _) => Err(format!("{rejected}: it is always {state} here")),
-        _ => Err(format!("{rejected}: every gate keeps its own default here")),
+        ("on locked" | "off locked", _) => Err(format!("{prefix}, feature is locked to {}", !requested)),
+        ("on" | "off", _) => Err(format!("{prefix}: it is always {state} here")),
+        _ => Err(format!("{prefix}: every gate keeps its own default here")),
     }
 }
 
@@ -47,8 +47,8 @@ fn state(name: &str) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn checked(gates: &str) -> Result<(), String> {
-        check(&gates.split(',').map(str::to_owned).collect::<Vec<_>>())
+    fn validate_list(gates: &str) -> Result<(), String> {
+        validate(&gates.split(',').map(str::to_owned).collect::<Vec<_>>())
     }
 
     #[test]
@@ -61,7 +61,7 @@ mod tests {
             "RotateKubeletServerCertificate=false,GracefulNodeShutdown=false,EventedPLEG=true",
             "AllAlpha=false",
         ] {
-            assert_eq!(checked(gates), Ok(()), "{gates}");
+            assert_eq!(validate_list(gates), Ok(()), "{gates}");
         }
     }
 
@@ -85,7 +85,7 @@ mod tests {
             ("AllBeta=false", "cannot set feature gate AllBeta to false: every gate keeps its own default here"),
             ("#=true", "unrecognized feature gate: #"),
         ] {
-            assert_eq!(checked(gates), Err(reason.to_owned()));
+            assert_eq!(validate_list(gates), Err(reason.to_owned()));
         }
     }
 

@@ -17,12 +17,12 @@ pub(crate) struct ListenerArgs {
     /// TLS 1.2 cipher suites, by their Go names. Defaults to all supported. TLS 1.3 suites are not configurable.
     #[arg(long, value_delimiter = ',')]
     pub(crate) tls_cipher_suites: Vec<String>,
-    /// Key exchange groups, by their Go numbers. Defaults to all supported.
+    /// Key exchange groups, as numeric Go crypto/tls CurveID values. Defaults to all supported.
     #[arg(long, value_delimiter = ',')]
     pub(crate) tls_curve_preferences: Vec<u16>,
     /// An additional certificate, selected by SNI: cert,key or cert,key:name,*.name. May be repeated.
-    #[arg(long, value_parser = NamedPair::parse)]
-    pub(crate) tls_sni_cert_key: Vec<NamedPair>,
+    #[arg(long, value_parser = NamedCertKey::parse)]
+    pub(crate) tls_sni_cert_key: Vec<NamedCertKey>,
     /// Serve only HTTP/1.1.
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub(crate) disable_http2_serving: bool,
@@ -34,13 +34,13 @@ pub(crate) struct ListenerArgs {
     #[arg(long)]
     pub(crate) external_hostname: Option<String>,
     /// Allowed CORS origins, as regular expressions.
-    #[arg(long, value_delimiter = ',', value_parser = origin)]
+    #[arg(long, value_delimiter = ',', value_parser = parse_origin)]
     pub(crate) cors_allowed_origins: Vec<Regex>,
     /// HSTS directives: max-age=seconds, includeSubDomains, preload.
-    #[arg(long, value_delimiter = ',', value_parser = directive)]
+    #[arg(long, value_delimiter = ',', value_parser = parse_hsts_directive)]
     pub(crate) strict_transport_security_directives: Vec<String>,
     /// Fraction of HTTP/2 requests that get a GOAWAY, so that a load balancer can redistribute clients; at most 0.02.
-    #[arg(long, default_value_t = 0.0, value_parser = chance)]
+    #[arg(long, default_value_t = 0.0, value_parser = parse_goaway_chance)]
     pub(crate) goaway_chance: f64,
     /// Bytes per second, in each direction, for exec, attach, port-forward and upgraded proxy connections; 0 means no
     /// limit.
@@ -60,7 +60,7 @@ pub(crate) struct ListenerArgs {
 
 /// An SNI certificate and the names it is served for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NamedPair {
+pub(crate) struct NamedCertKey {
     /// The certificate file.
     pub(crate) cert: PathBuf,
     /// The key file.
@@ -69,9 +69,9 @@ pub(crate) struct NamedPair {
     pub(crate) names: Vec<String>,
 }
 
-// === impl NamedPair ===
+// === impl NamedCertKey ===
 
-impl NamedPair {
+impl NamedCertKey {
     fn parse(text: &str) -> Result<Self, String> {
         let (files, names) = match text.split_once(':') {
             Some((_, names)) if names.trim().is_empty() => return Err("empty names list is not allowed".to_owned()),
@@ -89,25 +89,25 @@ impl NamedPair {
     }
 }
 
-fn origin(text: &str) -> Result<Regex, String> {
-    let has = |marks: [&str; 2]| marks.into_iter().any(|mark| text.contains(mark));
+fn parse_origin(text: &str) -> Result<Regex, String> {
+    let contains_any = |anchors: [&str; 2]| anchors.into_iter().any(|anchor| text.contains(anchor));
     let expression = Regex::new(text).map_err(|reason| reason.to_string())?;
     // Otherwise a longer host name owned by someone else would match.
-    match has(["^", "//"]) && has(["$", ":"]) {
+    match contains_any(["^", "//"]) && contains_any(["$", ":"]) {
         true => Ok(expression),
         false => Err("regular expression does not pin to start/end of host in the origin header".to_owned()),
     }
 }
 
-fn directive(text: &str) -> Result<String, String> {
-    let is_age = text.strip_prefix("max-age=").is_some_and(|age| !age.contains('='));
-    match is_age || matches!(text, "includeSubDomains" | "preload") {
+fn parse_hsts_directive(text: &str) -> Result<String, String> {
+    let is_max_age = text.strip_prefix("max-age=").is_some_and(|age| !age.contains('='));
+    match is_max_age || matches!(text, "includeSubDomains" | "preload") {
         true => Ok(text.to_owned()),
         false => Err("allowed values: max-age=expireTime, includeSubDomains, preload".to_owned()),
     }
 }
 
-fn chance(text: &str) -> Result<f64, String> {
+fn parse_goaway_chance(text: &str) -> Result<f64, String> {
     let chance = text.parse().ok().filter(|chance| (0.0..=0.02).contains(chance));
     chance.ok_or_else(|| "can not be less than 0 or greater than 0.02".to_owned())
 }
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn parses_sni_certificates_like_upstream() {
-        let pair = |names: &[&str]| NamedPair {
+        let pair = |names: &[&str]| NamedCertKey {
             cert: "a.crt".into(),
             key: "a.key".into(),
             names: names.iter().map(|name| (*name).to_owned()).collect(),

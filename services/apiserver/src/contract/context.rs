@@ -15,7 +15,7 @@ use trireme_machinery::meta;
 use trireme_proto::resources::v1::Fence;
 use uuid::Uuid;
 
-use super::record::{AuditGuard, AuditSettings, Level};
+use super::audit::{AuditGuard, AuditSettings, Level};
 use super::trace::Trace;
 use super::warnings::Warnings;
 use super::{RequestInfo, UserInfo};
@@ -41,7 +41,7 @@ pub struct Context {
     pub(crate) source: Option<IpAddr>,
     /// How the request is audited.
     pub(crate) audit: AuditSettings,
-    /// Its place in a trace.
+    /// The request's trace context.
     pub(crate) trace: Trace,
     /// The shard lease that fences the write.
     pub(crate) fence: Option<Fence>,
@@ -53,15 +53,15 @@ pub struct Context {
     pub(crate) flow: Option<Arc<FlowIds>>,
     /// Whether the API server itself makes the request, so that authorization and admission do not apply.
     pub(crate) internal: bool,
-    written: AtomicI64,
-    object: Mutex<ObjectNames>,
-    sent: Mutex<Option<Value>>,
-    empties: Mutex<Empties>,
+    written_revision: AtomicI64,
+    object_names: Mutex<ObjectNames>,
+    request_object: Mutex<Option<Value>>,
+    empty_fields: Mutex<Empties>,
     raw_data: Mutex<Option<String>>,
     warnings: Mutex<Warnings>,
     annotations: Mutex<Vec<(String, String)>>,
     /// Audits the request if it ends without a response.
-    ending: Mutex<Option<AuditGuard>>,
+    audit_guard: Mutex<Option<AuditGuard>>,
 }
 
 /// The FlowSchema that a request belongs to and its priority level, by their UIDs; empty where there is no such object.
@@ -114,22 +114,22 @@ impl Context {
             deadline: Instant::now() + DEFAULT_TIMEOUT,
             flow: None,
             internal: false,
-            written: AtomicI64::new(0),
-            object: Mutex::default(),
-            sent: Mutex::default(),
-            empties: Mutex::default(),
+            written_revision: AtomicI64::new(0),
+            object_names: Mutex::default(),
+            request_object: Mutex::default(),
+            empty_fields: Mutex::default(),
             raw_data: Mutex::default(),
             warnings: Mutex::default(),
             annotations: Mutex::default(),
-            ending: Mutex::default(),
+            audit_guard: Mutex::default(),
         }
     }
 
-    /// A context with the API server's own identity, for bootstrap controllers and for what a subresource does on its
-    /// own behalf. `reason` becomes the user agent, so that audit events and field managers name the component.
-    pub(crate) fn internal(reason: &str) -> Self {
+    /// A context with the API server's own identity, for bootstrap controllers and for a subresource's own reads and
+    /// writes. `component` becomes the user agent, so that audit events and field managers name it.
+    pub(crate) fn internal(component: &str) -> Self {
         let mut context = Self::new(RequestInfo::default(), UserInfo::apiserver());
-        context.user_agent = reason.to_owned();
+        context.user_agent = component.to_owned();
         context.internal = true;
         context.trace = Trace::within(trireme_telemetry::current());
         context
@@ -137,18 +137,18 @@ impl Context {
 
     /// Returns a span for a step of the request, or a disabled span if the trace is not recorded. Call it within the
     /// request's span.
-    pub(crate) fn step(&self, name: &'static str) -> tracing::Span {
+    pub(crate) fn child_span(&self, name: &'static str) -> tracing::Span {
         if self.trace.is_recorded() { trireme_telemetry::span(name).start() } else { tracing::Span::none() }
     }
 
-    /// Notes the revision that the request wrote.
-    pub(crate) fn wrote(&self, revision: i64) {
-        self.written.fetch_max(revision, Ordering::Relaxed);
+    /// Records the revision that the request wrote.
+    pub(crate) fn record_write(&self, revision: i64) {
+        self.written_revision.fetch_max(revision, Ordering::Relaxed);
     }
 
     /// The newest revision that the request wrote; 0 if it wrote none.
-    pub(crate) fn written(&self) -> i64 {
-        self.written.load(Ordering::Relaxed)
+    pub(crate) fn written_revision(&self) -> i64 {
+        self.written_revision.load(Ordering::Relaxed)
     }
 
     /// Records the identity of the object in the request's body, and the whole object if the audit level includes it.
@@ -157,9 +157,9 @@ impl Context {
             return;
         }
         if self.audit.level >= Level::Request {
-            *self.sent.lock() = Some(object.clone());
+            *self.request_object.lock() = Some(object.clone());
         }
-        *self.object.lock() = ObjectNames {
+        *self.object_names.lock() = ObjectNames {
             namespace: meta::namespace(object).to_owned(),
             name: meta::name(object).to_owned(),
             uid: meta::uid(object).to_owned(),
@@ -169,22 +169,22 @@ impl Context {
 
     /// The identifying metadata of the object in the body; empty if there is none.
     pub(crate) fn object_names(&self) -> ObjectNames {
-        self.object.lock().clone()
+        self.object_names.lock().clone()
     }
 
     /// The object in the body, if it is audited.
-    pub(crate) fn sent(&self) -> Option<Value> {
-        self.sent.lock().clone()
+    pub(crate) fn request_object(&self) -> Option<Value> {
+        self.request_object.lock().clone()
     }
 
-    /// Notes which lists and maps of the request's object were sent empty.
-    pub(crate) fn sent_empty(&self, empties: Empties) {
-        *self.empties.lock() = empties;
+    /// Records which lists and maps of the request's object were sent empty.
+    pub(crate) fn record_empty_fields(&self, empty_fields: Empties) {
+        *self.empty_fields.lock() = empty_fields;
     }
 
     /// The request's object with the lists and maps that were sent empty, as its kind's rules see it.
-    pub(crate) fn as_sent<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
-        self.empties.lock().within(object)
+    pub(crate) fn with_empty_fields<'a>(&self, object: &'a Value) -> Cow<'a, Value> {
+        self.empty_fields.lock().within(object)
     }
 
     /// Records the serialized form of the data in the request's body.
@@ -221,15 +221,15 @@ impl Context {
     }
 
     /// Sets the guard that audits the request if it ends without a response.
-    pub(crate) fn ends_with(&self, ending: Option<AuditGuard>) {
-        *self.ending.lock() = ending;
+    pub(crate) fn set_audit_guard(&self, audit_guard: Option<AuditGuard>) {
+        *self.audit_guard.lock() = audit_guard;
     }
 
     /// Disarms that guard, because the response is audited separately.
     pub(crate) fn disarm_audit_guard(&self) {
-        let ending = self.ending.lock().take();
-        if let Some(ending) = ending {
-            ending.forget();
+        let audit_guard = self.audit_guard.lock().take();
+        if let Some(audit_guard) = audit_guard {
+            audit_guard.disarm();
         }
     }
 

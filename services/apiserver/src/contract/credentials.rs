@@ -7,7 +7,7 @@ use rustls_pki_types::CertificateDer;
 use super::UserInfo;
 
 /// The error for a token that is unknown or has the wrong audience.
-pub(crate) const INVALID: &str = "invalid bearer token";
+pub(crate) const INVALID_TOKEN: &str = "invalid bearer token";
 
 /// The credentials of a REST or gRPC request.
 #[derive(Clone, Default)]

@@ -11,35 +11,35 @@ use super::Reader;
 ///
 /// Invariant: it is never older than the cache was at the time of the call.
 pub(crate) struct Derived<T, const N: usize> {
-    built: ArcSwap<Built<T, N>>,
+    entry: ArcSwap<Entry<T, N>>,
 }
 
-struct Built<T, const N: usize> {
-    /// The kinds' editions, taken before their objects were read.
-    editions: [u64; N],
+struct Entry<T, const N: usize> {
+    /// The IDs of the kinds' snapshots, taken before their objects were read.
+    snapshot_ids: [u64; N],
     value: T,
 }
 
 // === impl Derived ===
 
 impl<T: Clone, const N: usize> Derived<T, N> {
-    /// Returns the current value. `make` receives the previous value, so that it can reuse unchanged parts.
-    pub(crate) fn now(&self, reader: &dyn Reader, kinds: [&Kind; N], make: impl FnOnce(&T) -> T) -> T {
-        let editions = kinds.map(|kind| reader.edition(kind));
-        let built = self.built.load();
-        if built.editions == editions {
-            return built.value.clone();
+    /// Returns the current value. `build` receives the previous value, so that it can reuse unchanged parts.
+    pub(crate) fn get(&self, reader: &dyn Reader, kinds: [&Kind; N], build: impl FnOnce(&T) -> T) -> T {
+        let snapshot_ids = kinds.map(|kind| reader.snapshot_id(kind));
+        let entry = self.entry.load();
+        if entry.snapshot_ids == snapshot_ids {
+            return entry.value.clone();
         }
         // Two callers may both rebuild it. Both results are correct, and the later one is kept.
-        let value = make(&built.value);
-        self.built.store(Arc::new(Built { editions, value: value.clone() }));
+        let value = build(&entry.value);
+        self.entry.store(Arc::new(Entry { snapshot_ids, value: value.clone() }));
         value
     }
 }
 
 impl<T: Default, const N: usize> Default for Derived<T, N> {
     fn default() -> Self {
-        Self { built: ArcSwap::from_pointee(Built { editions: [u64::MAX; N], value: T::default() }) }
+        Self { entry: ArcSwap::from_pointee(Entry { snapshot_ids: [u64::MAX; N], value: T::default() }) }
     }
 }
 
@@ -55,19 +55,19 @@ mod tests {
 
     #[test]
     fn rebuilds_only_after_a_change() {
-        let reader = Objects::of([]);
+        let reader = Objects::new([]);
         let kind = Registry::builtin().by_resource("", "v1", "namespaces").unwrap();
-        let (names, built) = (Derived::<Vec<String>, 1>::default(), Cell::new(0));
-        let now = || {
-            names.now(&*reader, [&kind], |_| {
-                built.set(built.get() + 1);
+        let (names, builds) = (Derived::<Vec<String>, 1>::default(), Cell::new(0));
+        let current = || {
+            names.get(&*reader, [&kind], |_| {
+                builds.set(builds.get() + 1);
                 reader.list(&kind, None).iter().map(|stored| stored.name.to_string()).collect()
             })
         };
-        assert!(now().is_empty() && now().is_empty());
-        assert_eq!(built.get(), 1);
+        assert!(current().is_empty() && current().is_empty());
+        assert_eq!(builds.get(), 1);
         reader.put(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a"}}));
-        assert_eq!((now(), now()), (vec!["a".to_owned()], vec!["a".to_owned()]));
-        assert_eq!(built.get(), 2);
+        assert_eq!((current(), current()), (vec!["a".to_owned()], vec!["a".to_owned()]));
+        assert_eq!(builds.get(), 2);
     }
 }

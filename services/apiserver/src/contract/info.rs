@@ -35,9 +35,9 @@ pub struct RequestInfo {
 // === impl RequestInfo ===
 
 impl RequestInfo {
-    /// Parses the method and path. `watching` is whether the query requests a watch, and `pinned` is the name that its
-    /// field selector requires.
-    pub(crate) fn parse(method: &str, path: &str, watching: bool, pinned: Option<&str>) -> Self {
+    /// Parses the method and path. `is_watch` is whether the query requests a watch, and `selected_name` is the name
+    /// that its field selector requires.
+    pub(crate) fn parse(method: &str, path: &str, is_watch: bool, selected_name: Option<&str>) -> Self {
         let mut info = Self { path: path.to_owned(), verb: method.to_ascii_lowercase(), ..Self::default() };
         let trimmed = path.trim_matches('/');
         let mut parts: Vec<&str> = if trimmed.is_empty() { Vec::new() } else { trimmed.split('/').collect() };
@@ -86,8 +86,8 @@ impl RequestInfo {
         if info.name.is_empty() {
             match info.verb.as_str() {
                 "get" => {
-                    info.verb = if watching { "watch" } else { "list" }.to_owned();
-                    info.name = pinned.unwrap_or_default().to_owned();
+                    info.verb = if is_watch { "watch" } else { "list" }.to_owned();
+                    info.name = selected_name.unwrap_or_default().to_owned();
                 }
                 "delete" => info.verb = "deletecollection".to_owned(),
                 _ => {}
@@ -109,14 +109,14 @@ impl RequestInfo {
     }
 
     /// Whether the request is for a Namespace, which counts as being in itself and in no other namespace.
-    pub(crate) fn is_own_namespace(&self) -> bool {
+    pub(crate) fn is_namespace_object(&self) -> bool {
         self.group.is_empty() && self.resource == "namespaces" && self.name == self.namespace
     }
 
     /// The equivalent REST path.
     pub(crate) fn canonical_path(&self) -> String {
         let mut path = gvk::path(&self.group, &self.version);
-        if !self.namespace.is_empty() && !self.is_own_namespace() {
+        if !self.namespace.is_empty() && !self.is_namespace_object() {
             path.push_str("/namespaces/");
             path.push_str(&self.namespace);
         }
@@ -134,19 +134,19 @@ impl RequestInfo {
         if !self.is_resource {
             return self.path.clone();
         }
-        let mut shape = self.clone();
-        if !shape.namespace.is_empty() {
-            shape.namespace = "{namespace}".to_owned();
+        let mut template = self.clone();
+        if !template.namespace.is_empty() {
+            template.namespace = "{namespace}".to_owned();
         }
-        if !shape.name.is_empty() && !matches!(self.verb.as_str(), "list" | "watch") {
-            shape.name = "{name}".to_owned();
+        if !template.name.is_empty() && !matches!(self.verb.as_str(), "list" | "watch") {
+            template.name = "{name}".to_owned();
         } else {
-            shape.name.clear();
+            template.name.clear();
         }
-        if self.is_own_namespace() {
-            shape.namespace.clear();
+        if self.is_namespace_object() {
+            template.namespace.clear();
         }
-        shape.canonical_path()
+        template.canonical_path()
     }
 
     /// Group and resource.
@@ -155,7 +155,7 @@ impl RequestInfo {
     }
 
     /// Whether the request can change anything.
-    pub(crate) fn writes(&self) -> bool {
+    pub(crate) fn is_mutating(&self) -> bool {
         !matches!(self.verb.as_str(), "get" | "list" | "watch" | "head" | "options" | "")
     }
 }

@@ -1,14 +1,15 @@
-//! The types and traits that the server's modules share: requests, users, stored objects, and their readers and writers.
+//! The types and traits that the server's modules share: requests, users, stored objects, and their readers and
+//! writers.
 //!
 //! It imports no other module of the server, so all of them can import it.
 
+pub(crate) mod audit;
 pub(crate) mod context;
 pub(crate) mod credentials;
 pub(crate) mod derived;
 pub(crate) mod info;
 pub(crate) mod objects;
 mod pairs;
-pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod stored;
 pub(crate) mod trace;
@@ -22,6 +23,6 @@ pub use info::RequestInfo;
 pub(crate) use objects::{Documents, LinkedWrite, LinkedWrites, Objects, Reader};
 pub(crate) use pairs::Pairs;
 pub use request::Request;
-pub(crate) use request::{Body, Page, RawResponse};
+pub(crate) use request::{Body, DocumentResponse, RawResponse};
 pub(crate) use stored::{Stored, TypeMeta};
 pub use user::UserInfo;

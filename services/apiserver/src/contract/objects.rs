@@ -7,7 +7,7 @@ use serde_json::Value;
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::status::Status;
 
-use super::{Context, Page, Request, Stored};
+use super::{Context, DocumentResponse, Request, Stored};
 
 /// Reads the watch cache's current state. It never waits or fails: an object that is not cached yet is `None`.
 pub(crate) trait Reader: Send + Sync {
@@ -16,12 +16,12 @@ pub(crate) trait Reader: Send + Sync {
     /// The objects of a kind, ordered by key, optionally in one `namespace`.
     fn list(&self, kind: &Kind, namespace: Option<&str>) -> Vec<Arc<Stored>>;
     /// Like [`Self::list`], for the objects whose `spec.nodeName` is `node`. This is an index lookup, not a scan.
-    fn on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>>;
+    fn list_on_node(&self, kind: &Kind, namespace: Option<&str>, node: &str) -> Vec<Arc<Stored>>;
     /// The EndpointSlices of a Service, ordered by key. This is an index lookup, not a scan.
-    fn slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>>;
-    /// A counter that changes whenever the kind's visible objects change: after an event, and after a value is
+    fn endpoint_slices(&self, namespace: &str, service: &str) -> Vec<Arc<Stored>>;
+    /// An ID that changes whenever the kind's visible objects change: after an event, and after a value is
     /// decrypted late. It is cheap to read, and derived data is rebuilt when it changes.
-    fn edition(&self, kind: &Kind) -> u64;
+    fn snapshot_id(&self, kind: &Kind) -> u64;
     /// Whether the cache has completed its initial sync.
     fn synced(&self) -> bool;
     /// The kinds currently served.
@@ -128,7 +128,7 @@ pub(crate) trait LinkedWrites: Send + Sync {
 /// Documents at non-resource paths: discovery, OpenAPI, the version.
 pub(crate) trait Documents: Send + Sync {
     /// Returns the document at the request's path, if there is one.
-    fn handle(&self, request: &Request) -> Option<Page>;
+    fn handle(&self, request: &Request) -> Option<DocumentResponse>;
 
     /// Returns any preparation that the document needs first and that is too slow to run on the caller's thread.
     fn preparation(&self, request: &Request) -> Option<Box<dyn FnOnce() + Send>> {

@@ -62,7 +62,7 @@ impl Request {
 
     /// The single name that a field selector on `metadata.name` requires. Authorization treats it as the request's
     /// name.
-    pub(crate) fn pinned_name(&self) -> Option<String> {
+    pub(crate) fn selected_name(&self) -> Option<String> {
         let selector = trireme_machinery::fields::Selector::parse(self.param("fieldSelector")?).ok()?;
         let name = selector.requires_exact("metadata.name")?;
         trireme_machinery::names::is_path_segment(name).is_empty().then(|| name.to_owned())
@@ -75,7 +75,7 @@ impl Request {
 }
 
 /// The response for a non-resource path.
-pub(crate) enum Page {
+pub(crate) enum DocumentResponse {
     /// A document.
     Raw(RawResponse),
     /// The error if the client accepts no available format.

@@ -63,7 +63,7 @@ pub(crate) struct Stored {
     pub(crate) stale: bool,
     /// The byte range of `metadata.managedFields` in the body, including the preceding comma. It is at the end of the
     /// metadata, and empty if there are none.
-    pub(crate) managers: Range<usize>,
+    pub(crate) managed_fields: Range<usize>,
 }
 
 // === impl Stored ===
@@ -90,7 +90,7 @@ impl Stored {
 
     /// The value of one of its kind's selectable fields.
     pub(crate) fn field(&self, name: &str) -> &str {
-        self.fields.iter().find_map(|(known, value)| (known == name).then_some(value)).unwrap_or_default()
+        self.fields.iter().find_map(|(field, value)| (field == name).then_some(value)).unwrap_or_default()
     }
 
     /// The whole object as JSON, with `kind` and `apiVersion` in front.
@@ -101,21 +101,21 @@ impl Stored {
     }
 
     /// The object as JSON without `metadata.managedFields`.
-    pub(crate) fn encode_unmanaged(&self) -> Bytes {
-        if self.managers.is_empty() {
+    pub(crate) fn encode_without_managed_fields(&self) -> Bytes {
+        if self.managed_fields.is_empty() {
             return self.encode();
         }
-        let (before, after) = (&self.body[..self.managers.start], &self.body[self.managers.end..]);
+        let (before, after) = (&self.body[..self.managed_fields.start], &self.body[self.managed_fields.end..]);
         let mut out = Vec::with_capacity(before.len() + after.len() + 64);
-        prefixed(&self.type_meta, before, &mut out);
+        write_with_type_meta(&self.type_meta, before, &mut out);
         out.extend_from_slice(after);
         out.into()
     }
 
     /// The object as JSON with only its metadata, without `managedFields`.
     pub(crate) fn encode_metadata(&self) -> Bytes {
-        let mut out = Vec::with_capacity(self.managers.start + 64);
-        prefixed(&self.type_meta, &self.body[..self.managers.start], &mut out);
+        let mut out = Vec::with_capacity(self.managed_fields.start + 64);
+        write_with_type_meta(&self.type_meta, &self.body[..self.managed_fields.start], &mut out);
         out.extend_from_slice(b"}}");
         out.into()
     }
@@ -123,12 +123,12 @@ impl Stored {
     /// Its metadata as JSON.
     pub(crate) fn metadata(&self) -> &[u8] {
         // The metadata comes first in the body, and ends after the managed fields.
-        self.body.get(r#"{"metadata":"#.len()..=self.managers.end).unwrap_or(b"{}")
+        self.body.get(r#"{"metadata":"#.len()..=self.managed_fields.end).unwrap_or(b"{}")
     }
 
     /// Appends the whole object as JSON.
     pub(crate) fn encode_into(&self, out: &mut Vec<u8>) {
-        prefixed(&self.type_meta, &self.body, out);
+        write_with_type_meta(&self.type_meta, &self.body, out);
     }
 
     /// The value of a label.
@@ -144,7 +144,7 @@ impl labels::Labels for Stored {
 }
 
 /// Appends `body` (a JSON object) with `kind` and `apiVersion` in front.
-pub(crate) fn prefixed(type_meta: &TypeMeta, body: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn write_with_type_meta(type_meta: &TypeMeta, body: &[u8], out: &mut Vec<u8>) {
     // Kinds and versions contain only letters, digits, dots and slashes, so they need no escaping.
     out.extend_from_slice(b"{\"kind\":\"");
     out.extend_from_slice(type_meta.kind.as_bytes());

@@ -6,11 +6,11 @@ use parking_lot::Mutex;
 use tracing::Span;
 use trireme_telemetry::{SpanExt as _, TraceParent};
 
-/// A request's place in its trace.
+/// A request's trace context.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
-    own: OnceLock<(TraceParent, Origin)>,
-    waiting: Mutex<Option<Span>>,
+    resolved: OnceLock<(TraceParent, Origin)>,
+    deferred: Mutex<Option<Span>>,
 }
 
 /// How a request joined its trace.
@@ -19,7 +19,7 @@ pub(crate) enum Origin {
     /// The client supplied the trace, or starts one.
     Client,
     /// A write by a component that reacts to objects, whose trigger is not known yet.
-    Silent,
+    Unattributed,
     /// The trace was inferred from an intent with this timestamp.
     Inferred(i64),
 }
@@ -29,47 +29,47 @@ pub(crate) enum Origin {
 impl Trace {
     /// Creates a trace within an existing span.
     pub(crate) fn within(span: Option<TraceParent>) -> Self {
-        let own = span.map(|span| (span, Origin::Client)).map(OnceLock::from).unwrap_or_default();
-        Self { own, waiting: Mutex::default() }
+        let resolved = span.map(|span| (span, Origin::Client)).map(OnceLock::from).unwrap_or_default();
+        Self { resolved, deferred: Mutex::default() }
     }
 
     /// The request's own span, which is the cause of its writes. `None` if the request is not traced, or its span is
     /// still deferred.
-    pub(crate) fn own(&self) -> Option<TraceParent> {
-        self.own.get().map(|(own, _)| *own)
+    pub(crate) fn trace_parent(&self) -> Option<TraceParent> {
+        self.resolved.get().map(|(parent, _)| *parent)
     }
 
     /// Whether the request's span exists and is exported to the collector.
     pub(crate) fn is_recorded(&self) -> bool {
-        self.own().is_some_and(|own| own.sampled())
+        self.trace_parent().is_some_and(|parent| parent.sampled())
     }
 
     /// How the request joined its trace.
     pub(crate) fn origin(&self) -> Option<Origin> {
-        self.own.get().map(|(_, origin)| *origin)
+        self.resolved.get().map(|(_, origin)| *origin)
     }
 
     /// Records that the span has its final parent.
-    pub(crate) fn settle(&self, span: &Span, origin: Origin) {
-        if let Some(own) = span.trace_parent() {
-            let _ = self.own.set((own, origin));
+    pub(crate) fn resolve(&self, span: &Span, origin: Origin) {
+        if let Some(parent) = span.trace_parent() {
+            let _ = self.resolved.set((parent, origin));
         }
     }
 
     /// Defers opening the span until the request's object is known.
-    pub(crate) fn wait(&self, span: Span) {
-        *self.waiting.lock() = Some(span);
+    pub(crate) fn defer(&self, span: Span) {
+        *self.deferred.lock() = Some(span);
     }
 
     /// Takes the deferred span, if there is one.
-    pub(crate) fn waited(&self) -> Option<Span> {
-        self.waiting.lock().take()
+    pub(crate) fn take_deferred(&self) -> Option<Span> {
+        self.deferred.lock().take()
     }
 
     /// Ends the request. A span that is still deferred gets no parent.
     pub(crate) fn close(&self) {
-        if let Some(span) = self.waited() {
-            self.settle(&span, Origin::Client);
+        if let Some(span) = self.take_deferred() {
+            self.resolve(&span, Origin::Client);
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use trireme_machinery::go::quote;
 
-/// The group whose members may do everything, whatever the roles say.
+/// The group whose members may do everything, regardless of RBAC.
 pub(crate) const MASTERS: &str = "system:masters";
 /// The group of every authenticated user.
 pub(crate) const AUTHENTICATED: &str = "system:authenticated";
@@ -77,7 +77,7 @@ impl UserInfo {
 
     /// Whether the user has been identified, which is false before authentication. An identified user may have no name.
     #[must_use]
-    pub(crate) fn is_known(&self) -> bool {
+    pub(crate) fn is_identified(&self) -> bool {
         *self != Self::default()
     }
 
@@ -110,7 +110,7 @@ impl UserInfo {
     #[must_use]
     pub(crate) fn extra_value(&self, key: &str) -> Option<&str> {
         match self.extra.get(key)?.as_slice() {
-            [one] => Some(one),
+            [value] => Some(value),
             _ => None,
         }
     }
@@ -139,10 +139,10 @@ pub(crate) fn service_account_groups(namespace: &str) -> Vec<String> {
 #[must_use]
 pub(crate) fn split_service_account(user: &str) -> Option<(&str, &str)> {
     let (namespace, name) = user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')?;
-    let sound = !name.contains(':')
+    let is_valid = !name.contains(':')
         && trireme_machinery::names::is_dns1123_label(namespace).is_empty()
         && trireme_machinery::names::is_dns1123_subdomain(name).is_empty();
-    sound.then_some((namespace, name))
+    is_valid.then_some((namespace, name))
 }
 
 /// Go's `%q` of a list of strings: `["a" "b"]`.
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_needs_name_and_group() {
+    fn node_identity_requires_name_and_group() {
         assert_eq!(UserInfo::new("system:node:n1", &[NODES]).node_name(), Some("n1"));
         assert_eq!(UserInfo::new("system:node:n1", &[]).node_name(), None);
         assert_eq!(UserInfo::new("alice", &[NODES]).node_name(), None);

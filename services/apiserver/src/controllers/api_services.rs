@@ -20,18 +20,18 @@ use crate::cache::Cache;
 use crate::contract::{Context, Objects, Stored};
 use crate::error::Error;
 
-/// The label that says how an APIService is managed.
-const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
-const AT_START: &str = "onstart";
-const ALWAYS: &str = "true";
+/// The label that specifies how an APIService is managed.
+const AUTOMANAGED_LABEL: &str = "kube-aggregator.kubernetes.io/automanaged";
+const MANAGE_ON_START: &str = "onstart";
+const MANAGE_CONTINUOUSLY: &str = "true";
 
 /// The controller that maintains the local APIServices.
 pub(crate) struct ApiServices {
     objects: Arc<dyn Objects>,
     cache: Cache,
     kind: Arc<Kind>,
-    /// The kinds and the APIService edition at the last run that had nothing to do.
-    done: ArcSwapOption<(Arc<Registry>, u64)>,
+    /// The kinds and the APIService snapshot ID at the last successful run.
+    last_synced: ArcSwapOption<(Arc<Registry>, u64)>,
 }
 
 // === impl ApiServices ===
@@ -40,19 +40,19 @@ impl ApiServices {
     /// Creates the controller.
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         let kind = deps.kind("apiregistration.k8s.io", "apiservices")?;
-        Ok(Self { objects: deps.objects.clone(), cache: deps.cache.clone(), kind, done: ArcSwapOption::empty() })
+        Ok(Self { objects: deps.objects.clone(), cache: deps.cache.clone(), kind, last_synced: ArcSwapOption::empty() })
     }
 
     /// Deletes the APIServices whose API no longer exists.
-    async fn clear(&self, present: &[Arc<Stored>], wanted: &[Value], starting: bool) -> Result<(), Status> {
-        let context = Context::internal(self.check());
-        let managed = |stored: &Stored| match stored.label(MANAGED) {
-            Some(ALWAYS) => true,
-            Some(AT_START) => starting,
+    async fn prune(&self, existing: &[Arc<Stored>], desired: &[Value], is_first_run: bool) -> Result<(), Status> {
+        let context = Context::internal(self.check_name());
+        let is_managed = |stored: &Stored| match stored.label(AUTOMANAGED_LABEL) {
+            Some(MANAGE_CONTINUOUSLY) => true,
+            Some(MANAGE_ON_START) => is_first_run,
             _ => false,
         };
-        let is_wanted = |stored: &Stored| wanted.iter().any(|wanted| meta::name(wanted) == &*stored.name);
-        for stored in present.iter().filter(|stored| managed(stored) && !is_wanted(stored)) {
+        let is_desired = |stored: &Stored| desired.iter().any(|desired| meta::name(desired) == &*stored.name);
+        for stored in existing.iter().filter(|stored| is_managed(stored) && !is_desired(stored)) {
             remove(self.objects.as_ref(), &context, &self.kind, stored, false).await?;
         }
         Ok(())
@@ -61,7 +61,7 @@ impl ApiServices {
 
 #[async_trait]
 impl BootstrapController for ApiServices {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/kube-apiserver-autoregistration"
     }
 
@@ -72,40 +72,47 @@ impl BootstrapController for ApiServices {
     async fn run(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
         // Read in this order, so that the CRD of every listed APIService is known.
-        let (edition, present) = (reader.edition(&self.kind), reader.list(&self.kind, None));
+        let (snapshot_id, existing) = (reader.snapshot_id(&self.kind), reader.list(&self.kind, None));
         let kinds = self.cache.kinds();
-        let done = self.done.load_full();
-        if done.as_ref().is_some_and(|done| Arc::ptr_eq(&done.0, &kinds) && done.1 == edition) {
+        let last_synced = self.last_synced.load_full();
+        if last_synced
+            .as_ref()
+            .is_some_and(|last_synced| Arc::ptr_eq(&last_synced.0, &kinds) && last_synced.1 == snapshot_id)
+        {
             return Ok(());
         }
-        let starting = done.is_none();
-        let wanted = wanted(&kinds);
-        let retained = wanted.iter().filter(|wanted| starting || meta::label(wanted, MANAGED) == Some(ALWAYS));
-        let retained = retained.map(|wanted| (self.kind.clone(), wanted.clone())).collect();
-        ensure_all(&self.objects, self.check(), retained, reconcile).await?;
-        self.clear(&present, &wanted, starting).await?;
-        self.done.store(Some(Arc::new((kinds, edition))));
+        let is_first_run = last_synced.is_none();
+        let desired = desired_api_services(&kinds);
+        let to_ensure = desired
+            .iter()
+            .filter(|desired| is_first_run || meta::label(desired, AUTOMANAGED_LABEL) == Some(MANAGE_CONTINUOUSLY));
+        let to_ensure = to_ensure.map(|desired| (self.kind.clone(), desired.clone())).collect();
+        ensure_all(&self.objects, self.check_name(), to_ensure, reconcile).await?;
+        self.prune(&existing, &desired, is_first_run).await?;
+        self.last_synced.store(Some(Arc::new((kinds, snapshot_id))));
         Ok(())
     }
 }
 
 /// The APIServices of these kinds.
-fn wanted(kinds: &Registry) -> Vec<Value> {
-    let mut all: Vec<(&str, &str, &str)> = Vec::new();
+fn desired_api_services(kinds: &Registry) -> Vec<Value> {
+    let mut entries: Vec<(&str, &str, &str)> = Vec::new();
     for kind in kinds.iter().filter(|kind| kind.group != "apiregistration.k8s.io") {
         let (group, version) = (kind.group.as_str(), kind.version.as_str());
-        let own = priorities::OWN.iter().any(|(known, of, ..)| (*known, *of) == (group, version));
-        let entry = (group, version, if own { AT_START } else { ALWAYS });
-        if !all.contains(&entry) {
-            all.push(entry);
+        let is_builtin = priorities::BUILTIN
+            .iter()
+            .any(|(builtin_group, builtin_version, ..)| (*builtin_group, *builtin_version) == (group, version));
+        let entry = (group, version, if is_builtin { MANAGE_ON_START } else { MANAGE_CONTINUOUSLY });
+        if !entries.contains(&entry) {
+            entries.push(entry);
         }
     }
     let object = |(group, version, managed): &(&str, &str, &str)| {
-        let (group_priority, version_priority) = priorities::of(group, version);
+        let (group_priority, version_priority) = priorities::lookup(group, version);
         json!({
             "apiVersion": "apiregistration.k8s.io/v1",
             "kind": "APIService",
-            "metadata": {"name": format!("{version}.{group}"), "labels": {MANAGED: managed}},
+            "metadata": {"name": format!("{version}.{group}"), "labels": {AUTOMANAGED_LABEL: managed}},
             "spec": {
                 "group": group,
                 "groupPriorityMinimum": group_priority,
@@ -114,13 +121,13 @@ fn wanted(kinds: &Registry) -> Vec<Value> {
             },
         })
     };
-    all.iter().map(object).collect()
+    entries.iter().map(object).collect()
 }
 
 /// Updates an APIService to the desired state, if it is managed automatically.
-fn reconcile(wanted: &Value, api_service: &mut Value) {
-    if matches!(meta::label(api_service, MANAGED), Some(ALWAYS | AT_START)) {
-        api_service["spec"] = wanted["spec"].clone();
+fn reconcile(desired: &Value, api_service: &mut Value) {
+    if matches!(meta::label(api_service, AUTOMANAGED_LABEL), Some(MANAGE_CONTINUOUSLY | MANAGE_ON_START)) {
+        api_service["spec"] = desired["spec"].clone();
     }
 }
 
@@ -130,15 +137,15 @@ mod tests {
 
     #[test]
     fn reconciles_only_automanaged_api_services() {
-        let wanted = wanted(Registry::builtin());
-        assert_eq!(wanted.len(), priorities::OWN.len() - 1);
-        let apps = wanted.iter().find(|wanted| meta::name(wanted) == "v1.apps").unwrap();
-        assert_eq!(apps["metadata"]["labels"][MANAGED], "onstart");
-        let mut theirs = json!({"metadata": {"name": "v1.apps"}, "spec": {"versionPriority": 1}});
-        reconcile(apps, &mut theirs);
-        assert_eq!(theirs["spec"], json!({"versionPriority": 1}));
-        theirs["metadata"]["labels"] = json!({MANAGED: "true"});
-        reconcile(apps, &mut theirs);
-        assert_eq!(theirs["spec"], apps["spec"]);
+        let desired = desired_api_services(Registry::builtin());
+        assert_eq!(desired.len(), priorities::BUILTIN.len() - 1);
+        let apps = desired.iter().find(|desired| meta::name(desired) == "v1.apps").unwrap();
+        assert_eq!(apps["metadata"]["labels"][AUTOMANAGED_LABEL], "onstart");
+        let mut existing = json!({"metadata": {"name": "v1.apps"}, "spec": {"versionPriority": 1}});
+        reconcile(apps, &mut existing);
+        assert_eq!(existing["spec"], json!({"versionPriority": 1}));
+        existing["metadata"]["labels"] = json!({AUTOMANAGED_LABEL: "true"});
+        reconcile(apps, &mut existing);
+        assert_eq!(existing["spec"], apps["spec"]);
     }
 }

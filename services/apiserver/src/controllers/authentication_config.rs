@@ -1,4 +1,5 @@
-//! Publishes `kube-system/extension-apiserver-authentication`, with which extension API servers authenticate their callers.
+//! Publishes `kube-system/extension-apiserver-authentication`, with which extension API servers authenticate their
+//! callers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,23 +26,23 @@ impl AuthenticationConfig {
     /// Publishes the CAs and headers of the flags.
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         // Report unreadable files at startup.
-        data(&deps.config)?;
+        config_map_data(&deps.config)?;
         let (objects, config) = (deps.objects.clone(), deps.config.clone());
         Ok(Self { objects, kind: deps.kind("", "configmaps")?, config })
     }
 }
 
-fn data(config: &Config) -> Result<Map<String, Value>, Error> {
+fn config_map_data(config: &Config) -> Result<Map<String, Value>, Error> {
     let mut data = Map::new();
-    let mut file = |key: &str, path: Option<&std::path::PathBuf>| -> Result<(), Error> {
+    let mut add_file = |key: &str, path: Option<&std::path::PathBuf>| -> Result<(), Error> {
         if let Some(path) = path {
             let text = std::fs::read_to_string(path).map_err(|source| Error::Read { path: path.clone(), source })?;
             data.insert(key.to_owned(), json!(text));
         }
         Ok(())
     };
-    file("client-ca-file", config.client_ca_file.as_ref())?;
-    file("requestheader-client-ca-file", config.requestheader_client_ca_file.as_ref())?;
+    add_file("client-ca-file", config.client_ca_file.as_ref())?;
+    add_file("requestheader-client-ca-file", config.requestheader_client_ca_file.as_ref())?;
     if config.requestheader_client_ca_file.is_some() {
         let lists = [
             ("requestheader-allowed-names", &config.requestheader_allowed_names),
@@ -59,7 +60,7 @@ fn data(config: &Config) -> Result<Map<String, Value>, Error> {
 
 #[async_trait]
 impl BootstrapController for AuthenticationConfig {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/start-cluster-authentication-info-controller"
     }
 
@@ -69,7 +70,7 @@ impl BootstrapController for AuthenticationConfig {
 
     async fn run(&self) -> Result<(), Status> {
         // The files may have changed.
-        let data = data(&self.config)?;
+        let data = config_map_data(&self.config)?;
         let object = json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
@@ -81,6 +82,6 @@ impl BootstrapController for AuthenticationConfig {
                 value["data"][key] = text.clone();
             }
         };
-        ensure(self.objects.as_ref(), self.check(), &self.kind, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.check_name(), &self.kind, &object, reconcile).await
     }
 }

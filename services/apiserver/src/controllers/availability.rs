@@ -15,17 +15,17 @@ use trireme_machinery::go::quote;
 use trireme_machinery::status::Status;
 use trireme_machinery::{conditions, time};
 
-use super::ensure::unless_gone;
+use super::ensure::ignore_not_found;
 use super::{BootstrapController, ControllerContext};
 use crate::aggregation::{Aggregation, Server};
 use crate::contract::{Context, Objects};
 use crate::error::Error;
-use crate::outbound::service::{Routing, ready};
+use crate::outbound::service::{Routing, ready_endpoints};
 
 /// The number of concurrent probes of a server. One success is enough.
-const ATTEMPTS: usize = 5;
+const CONCURRENT_PROBES: usize = 5;
 /// The probe timeout.
-const TIMEOUT: Duration = Duration::from_secs(6);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The probe intervals for a server that responded, and for one that did not.
 const PROBE_INTERVALS: [Duration; 2] = [Duration::from_secs(30), Duration::from_secs(2)];
 
@@ -38,15 +38,15 @@ pub(crate) struct Availability {
     kind: Arc<Kind>,
     /// The time and inputs of each server's last probe. Only the controller's own task uses it.
     probes: Mutex<HashMap<String, LastProbe>>,
-    /// The APIService edition at which all local APIServices had their condition.
-    settled: AtomicU64,
+    /// The ID of the APIService snapshot in which all local APIServices had their condition.
+    synced_snapshot: AtomicU64,
 }
 
 /// The time and inputs of a probe.
 struct LastProbe {
     spec: Value,
     routing: Vec<i64>,
-    at: Instant,
+    probed_at: Instant,
     available: bool,
 }
 
@@ -64,26 +64,26 @@ impl Availability {
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         let kind = deps.kind("apiregistration.k8s.io", "apiservices")?;
         let (objects, aggregation) = (deps.objects.clone(), deps.aggregation.clone());
-        Ok(Self { objects, aggregation, kind, probes: Mutex::default(), settled: AtomicU64::new(u64::MAX) })
+        Ok(Self { objects, aggregation, kind, probes: Mutex::default(), synced_snapshot: AtomicU64::new(u64::MAX) })
     }
 
     /// Whether a probe is due, because something changed or the interval elapsed.
     fn is_due(&self, server: &Server, routing: &Routing) -> bool {
         let probes = self.probes.lock();
-        probes.get(&server.name).is_none_or(|probes| {
-            let again = if probes.available { PROBE_INTERVALS[0] } else { PROBE_INTERVALS[1] };
-            probes.spec != server.spec || probes.routing != revisions(routing) || probes.at.elapsed() >= again
+        probes.get(&server.name).is_none_or(|last| {
+            let interval = if last.available { PROBE_INTERVALS[0] } else { PROBE_INTERVALS[1] };
+            last.spec != server.spec || last.routing != revisions(routing) || last.probed_at.elapsed() >= interval
         })
     }
 
     async fn evaluate(&self, server: &Server, routing: &Routing) -> Verdict {
-        let no = |reason, message| Verdict { available: false, reason, message };
+        let unavailable = |reason, message| Verdict { available: false, reason, message };
         if let Err((reason, message)) = precheck(server, routing) {
-            return no(reason, message);
+            return unavailable(reason, message);
         }
-        match select_ok((0..ATTEMPTS).map(|_| Box::pin(self.probe(server)))).await {
+        match select_ok((0..CONCURRENT_PROBES).map(|_| Box::pin(self.probe(server)))).await {
             Ok(_) => Verdict { available: true, reason: "Passed", message: "all checks passed".to_owned() },
-            Err(error) => no("FailedDiscoveryCheck", error),
+            Err(error) => unavailable("FailedDiscoveryCheck", error),
         }
     }
 
@@ -98,15 +98,15 @@ impl Availability {
         metrics::gauge!("aggregator_unavailable_apiservice", "name" => server.name.clone()).set(unavailable);
         self.set_condition(&server.name, &verdict).await?;
         let (spec, routing) = (server.spec.clone(), revisions(&routing));
-        let probes = LastProbe { spec, routing, at: Instant::now(), available: verdict.available };
-        self.probes.lock().insert(server.name.clone(), probes);
+        let last = LastProbe { spec, routing, probed_at: Instant::now(), available: verdict.available };
+        self.probes.lock().insert(server.name.clone(), last);
         Ok(())
     }
 
     /// Requests a document that every server has.
     async fn probe(&self, server: &Server) -> Result<(), String> {
         let (path, address) = (server.path(), self.aggregation.locate(server).map_err(|status| status.message)?);
-        let code = address.request(server, &path, &[], TIMEOUT).await?.status().as_u16();
+        let code = address.request(server, &path, &[], PROBE_TIMEOUT).await?.status().as_u16();
         if (200..300).contains(&code) {
             return Ok(());
         }
@@ -117,8 +117,8 @@ impl Availability {
     /// Marks APIServices that have no remote server as available, since this server serves them.
     async fn mark_local_available(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
-        let edition = reader.edition(&self.kind);
-        if self.settled.load(Ordering::Relaxed) == edition {
+        let snapshot_id = reader.snapshot_id(&self.kind);
+        if self.synced_snapshot.load(Ordering::Relaxed) == snapshot_id {
             return Ok(());
         }
         let message = "Local APIServices are always available".to_owned();
@@ -128,36 +128,36 @@ impl Availability {
                 self.set_condition(&stored.name, &verdict).await?;
             }
         }
-        self.settled.store(edition, Ordering::Relaxed);
+        self.synced_snapshot.store(snapshot_id, Ordering::Relaxed);
         Ok(())
     }
 
     async fn set_condition(&self, name: &str, verdict: &Verdict) -> Result<(), Status> {
-        let context = Context::internal(self.check());
+        let context = Context::internal(self.check_name());
         let now = time::format(context.now);
         let Some(stored) = self.objects.reader().get(&self.kind, "", name) else { return Ok(()) };
         let value = stored.value();
-        let known = conditions::find(&value, AVAILABLE);
+        let existing = conditions::find(&value, AVAILABLE);
         let status = if verdict.available { "True" } else { "False" };
         let matches = |condition: &Value| {
             condition["status"] == status
                 && condition["reason"] == verdict.reason
                 && condition["message"] == verdict.message.as_str()
         };
-        if known.is_some_and(matches) {
+        if existing.is_some_and(matches) {
             return Ok(());
         }
         let mut change = |value: &mut Value| {
             conditions::set(value, AVAILABLE, verdict.available, verdict.reason, &verdict.message, &now);
             Ok(())
         };
-        unless_gone(self.objects.update(&context, &self.kind, "", name, "status", &mut change).await)
+        ignore_not_found(self.objects.update(&context, &self.kind, "", name, "status", &mut change).await)
     }
 }
 
 #[async_trait]
 impl BootstrapController for Availability {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/apiservice-status-remote-available-controller"
     }
 
@@ -170,8 +170,8 @@ impl BootstrapController for Availability {
         let servers = self.aggregation.servers();
         self.probes.lock().retain(|name, _| servers.iter().any(|server| server.name == *name));
         // Probe concurrently, so that a round takes only as long as the slowest server.
-        let tended = servers.iter().map(|server| self.reconcile(server));
-        join_all(tended).await.into_iter().collect()
+        let reconciles = servers.iter().map(|server| self.reconcile(server));
+        join_all(reconciles).await.into_iter().collect()
     }
 }
 
@@ -191,7 +191,7 @@ fn precheck(server: &Server, routing: &Routing) -> Result<(), (&'static str, Str
         return Ok(());
     }
     let ports = service["spec"]["ports"].as_array().into_iter().flatten();
-    let Some(known) = ports.into_iter().find(|known| known["port"] == port) else {
+    let Some(service_port) = ports.into_iter().find(|service_port| service_port["port"] == port) else {
         let reason = format!("service/{name} in {namespace} is not listening on port {port}");
         return Err(("ServicePortError", reason));
     };
@@ -199,8 +199,8 @@ fn precheck(server: &Server, routing: &Routing) -> Result<(), (&'static str, Str
         let reason = format!("cannot find endpointslices for service/{name} in {namespace}");
         return Err(("EndpointsNotFound", reason));
     }
-    let port_name = known["name"].as_str().unwrap_or_default();
-    if routing.slices.iter().any(|slice| ready(&slice.value(), port_name).next().is_some()) {
+    let port_name = service_port["name"].as_str().unwrap_or_default();
+    if routing.slices.iter().any(|slice| ready_endpoints(&slice.value(), port_name).next().is_some()) {
         return Ok(());
     }
     let port_name = quote(port_name);

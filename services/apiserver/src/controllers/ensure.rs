@@ -12,9 +12,10 @@ use trireme_machinery::status::Status;
 use crate::contract::{Context, Objects, Stored};
 
 /// The number of concurrent writes: enough for the store to commit them together.
-const CONCURRENCY: usize = 16;
+const MAX_CONCURRENT_WRITES: usize = 16;
 
-/// Creates `object` if it is missing, or else lets `reconcile` change the existing one. An unchanged object is not written.
+/// Creates `object` if it is missing, or else lets `reconcile` change the existing one. An unchanged object is not
+/// written.
 pub(crate) async fn ensure<F>(
     objects: &dyn Objects,
     controller: &str,
@@ -50,17 +51,17 @@ where
     objects.update(&context, kind, namespace, name, "", &mut change).await.map(|_| ())
 }
 
-/// Deletes exactly the observed object; with `as_seen`, only if it is unchanged. Returns false if it is gone or is no
-/// longer the same.
+/// Deletes exactly the observed object; with `if_unchanged`, only if it is unchanged. Returns false if it was already
+/// deleted or is no longer the same.
 pub(crate) async fn remove(
     objects: &dyn Objects,
     context: &Context,
     kind: &Arc<Kind>,
     stored: &Stored,
-    as_seen: bool,
+    if_unchanged: bool,
 ) -> Result<bool, Status> {
     let mut options = json!({"preconditions": {"uid": &*stored.uid}});
-    if as_seen {
+    if if_unchanged {
         options["preconditions"]["resourceVersion"] = json!(stored.revision.to_string());
     }
     match objects.delete(context, kind, &stored.namespace, &stored.name, &options).await {
@@ -71,8 +72,8 @@ pub(crate) async fn remove(
 }
 
 /// Treats a write to a concurrently deleted object as successful, since nothing is left to do.
-pub(crate) fn unless_gone<T>(written: Result<T, Status>) -> Result<(), Status> {
-    match written {
+pub(crate) fn ignore_not_found<T>(result: Result<T, Status>) -> Result<(), Status> {
+    match result {
         Err(status) if !status.is_not_found() => Err(status),
         _ => Ok(()),
     }
@@ -82,15 +83,16 @@ pub(crate) fn unless_gone<T>(written: Result<T, Status>) -> Result<(), Status> {
 pub(crate) async fn ensure_all(
     objects: &Arc<dyn Objects>,
     controller: &'static str,
-    wanted: Vec<(Arc<Kind>, Value)>,
+    desired: Vec<(Arc<Kind>, Value)>,
     reconcile: fn(&Value, &mut Value),
 ) -> Result<(), Status> {
-    let work = wanted.into_iter().map(|(kind, object)| one(objects.clone(), controller, kind, object, reconcile));
-    let results: Vec<Result<(), Status>> = stream::iter(work).buffer_unordered(CONCURRENCY).collect().await;
+    let writes =
+        desired.into_iter().map(|(kind, object)| ensure_one(objects.clone(), controller, kind, object, reconcile));
+    let results: Vec<Result<(), Status>> = stream::iter(writes).buffer_unordered(MAX_CONCURRENT_WRITES).collect().await;
     results.into_iter().collect()
 }
 
-async fn one(
+async fn ensure_one(
     objects: Arc<dyn Objects>,
     controller: &'static str,
     kind: Arc<Kind>,
@@ -100,9 +102,9 @@ async fn one(
     ensure(objects.as_ref(), controller, &kind, &object, |value| reconcile(&object, value)).await
 }
 
-/// Copies the missing or differing entries of a map (labels, annotations) from `wanted` to `value`.
-pub(crate) fn merge_map(wanted: &Value, value: &mut Value, field: &str) {
-    for (key, text) in wanted["metadata"][field].as_object().into_iter().flatten() {
+/// Copies the missing or differing entries of a map (labels, annotations) from `desired` to `value`.
+pub(crate) fn merge_map(desired: &Value, value: &mut Value, field: &str) {
+    for (key, text) in desired["metadata"][field].as_object().into_iter().flatten() {
         value["metadata"][field][key] = text.clone();
     }
 }

@@ -1,6 +1,7 @@
 //! Maintains the default priority levels and flow schemas.
 //!
-//! Two of each are mandatory and always restored. The others are updated as long as their auto-update annotation allows it.
+//! Two of each are mandatory and always restored. The others are updated as long as their auto-update annotation allows
+//! it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +38,7 @@ impl FlowControl {
 
 #[async_trait]
 impl BootstrapController for FlowControl {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/priority-and-fairness-config-producer"
     }
 
@@ -47,35 +48,35 @@ impl BootstrapController for FlowControl {
 
     async fn run(&self) -> Result<(), Status> {
         let levels = bootstrap::levels().into_iter().map(|object| (self.levels.clone(), object));
-        ensure_all(&self.objects, self.check(), levels.collect(), reconcile).await?;
+        ensure_all(&self.objects, self.check_name(), levels.collect(), reconcile).await?;
         let schemas = bootstrap::schemas().into_iter().map(|object| (self.schemas.clone(), object));
-        ensure_all(&self.objects, self.check(), schemas.collect(), reconcile).await
+        ensure_all(&self.objects, self.check_name(), schemas.collect(), reconcile).await
     }
 }
 
 /// Restores the desired spec. Fields that were defaulted or added since are kept.
-fn reconcile(wanted: &Value, value: &mut Value) {
-    if !is_mandatory(wanted) && meta::annotation(value, AUTOUPDATE) != Some("true") {
+fn reconcile(desired: &Value, value: &mut Value) {
+    if !is_mandatory(desired) && meta::annotation(value, AUTOUPDATE) != Some("true") {
         return;
     }
-    overlay(&wanted["spec"], &mut value["spec"]);
+    overlay(&desired["spec"], &mut value["spec"]);
 }
 
-fn overlay(wanted: &Value, value: &mut Value) {
-    match (wanted, value) {
-        (Value::Object(wanted), Value::Object(value)) => {
-            for (key, wanted) in wanted {
-                overlay(wanted, value.entry(key.clone()).or_insert(Value::Null));
+fn overlay(desired: &Value, value: &mut Value) {
+    match (desired, value) {
+        (Value::Object(desired), Value::Object(value)) => {
+            for (key, desired) in desired {
+                overlay(desired, value.entry(key.clone()).or_insert(Value::Null));
             }
         }
-        (Value::Array(wanted), Value::Array(value)) if wanted.len() == value.len() => {
-            for (wanted, value) in wanted.iter().zip(value) {
-                overlay(wanted, value);
+        (Value::Array(desired), Value::Array(value)) if desired.len() == value.len() => {
+            for (desired, value) in desired.iter().zip(value) {
+                overlay(desired, value);
             }
         }
-        (wanted, value) => {
-            if wanted != value {
-                *value = wanted.clone();
+        (desired, value) => {
+            if desired != value {
+                *value = desired.clone();
             }
         }
     }

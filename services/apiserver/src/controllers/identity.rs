@@ -21,10 +21,10 @@ use crate::contract::{Context, Objects, Reader, Stored};
 use crate::error::Error;
 
 const NAMESPACE: &str = "kube-system";
-const LABEL: &str = "apiserver.kubernetes.io/identity";
+const IDENTITY_LABEL: &str = "apiserver.kubernetes.io/identity";
 const COMPONENT: &str = "kube-apiserver";
 /// The annotation with a replica's address. Each replica writes it to its own Lease for the others.
-const ADDRESS: &str = "apiserver.trireme.io/advertise-address";
+const ADDRESS_ANNOTATION: &str = "apiserver.trireme.io/advertise-address";
 const LEASE_SECONDS: i64 = 3600;
 /// How long after its last renewal a replica is dropped from the endpoints.
 const ENDPOINT_TTL: Duration = Duration::from_secs(35);
@@ -41,7 +41,7 @@ pub(crate) struct Identity {
     shutdown_requested: CancellationToken,
 }
 
-/// The controller that deletes the Leases of replicas that are gone.
+/// The controller that deletes the Leases of dead replicas.
 pub(crate) struct LeaseCollector {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
@@ -50,7 +50,7 @@ pub(crate) struct LeaseCollector {
 }
 
 /// The name of the replica at this address and port.
-pub(crate) fn name(advertise: IpAddr, port: u16) -> Result<String, Error> {
+pub(crate) fn replica_name(advertise: IpAddr, port: u16) -> Result<String, Error> {
     let seed = format!("{}/{advertise}:{port}", trireme_service::hostname()?);
     let hash: String = hex::encode(Sha256::digest(seed)).chars().take(26).collect();
     Ok(format!("apiserver-{hash}"))
@@ -60,7 +60,7 @@ impl Identity {
     /// The identity of this process.
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         let hostname = trireme_service::hostname()?;
-        let name = name(deps.advertise, deps.port)?;
+        let name = replica_name(deps.advertise, deps.port)?;
         Ok(Self {
             objects: deps.objects.clone(),
             kind: deps.kind("coordination.k8s.io", "leases")?,
@@ -80,7 +80,7 @@ impl Identity {
     }
 
     async fn renew(&self) -> Result<(), Status> {
-        let context = Context::internal(self.check());
+        let context = Context::internal(self.check_name());
         let now = time::format_micro(context.now);
         // A server that is shutting down should get no new clients.
         let address = self.address.as_ref().filter(|_| !self.shutdown_requested.is_cancelled());
@@ -90,12 +90,12 @@ impl Identity {
             "metadata": {
                 "namespace": NAMESPACE,
                 "name": self.name,
-                "labels": {LABEL: COMPONENT, "kubernetes.io/hostname": self.hostname},
+                "labels": {IDENTITY_LABEL: COMPONENT, "kubernetes.io/hostname": self.hostname},
             },
             "spec": {"holderIdentity": self.holder, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": now},
         });
         if let Some(address) = address {
-            meta::set_annotation(&mut object, ADDRESS, address);
+            meta::set_annotation(&mut object, ADDRESS_ANNOTATION, address);
         }
         let mut change = |value: &mut Value| {
             // Updating a missing Lease creates it.
@@ -104,10 +104,10 @@ impl Identity {
                 return Ok(());
             }
             match address {
-                Some(address) => meta::set_annotation(value, ADDRESS, address),
-                None => drop(meta::remove_annotation(value, ADDRESS)),
+                Some(address) => meta::set_annotation(value, ADDRESS_ANNOTATION, address),
+                None => drop(meta::remove_annotation(value, ADDRESS_ANNOTATION)),
             }
-            meta::set_label(value, LABEL, COMPONENT);
+            meta::set_label(value, IDENTITY_LABEL, COMPONENT);
             value["spec"]["holderIdentity"] = json!(self.holder);
             value["spec"]["leaseDurationSeconds"] = json!(LEASE_SECONDS);
             value["spec"]["renewTime"] = json!(now);
@@ -120,13 +120,13 @@ impl Identity {
 impl LeaseCollector {
     async fn collect_expired(&self) -> Result<(), Status> {
         let now = Timestamp::now();
-        for lease in identities(self.objects.reader(), &self.kind) {
+        for lease in identity_leases(self.objects.reader(), &self.kind) {
             let value = lease.value();
             let duration = value["spec"]["leaseDurationSeconds"].as_i64().unwrap_or(LEASE_SECONDS);
-            if *lease.name == *self.name || !is_older(&value, now, duration) {
+            if *lease.name == *self.name || !is_expired(&value, now, duration) {
                 continue;
             }
-            let context = Context::internal(self.check());
+            let context = Context::internal(self.check_name());
             if remove(self.objects.as_ref(), &context, &self.kind, &lease, true).await? {
                 tracing::info!(lease = &*lease.name, "removed the identity Lease of a dead replica");
             }
@@ -135,27 +135,27 @@ impl LeaseCollector {
     }
 }
 
-fn identities(reader: &dyn Reader, kind: &Kind) -> Vec<Arc<Stored>> {
+fn identity_leases(reader: &dyn Reader, kind: &Kind) -> Vec<Arc<Stored>> {
     let mut leases = reader.list(kind, Some(NAMESPACE));
-    leases.retain(|lease| lease.label(LABEL) == Some(COMPONENT));
+    leases.retain(|lease| lease.label(IDENTITY_LABEL) == Some(COMPONENT));
     leases
 }
 
-fn is_older(lease: &Value, now: Timestamp, seconds: i64) -> bool {
+fn is_expired(lease: &Value, now: Timestamp, seconds: i64) -> bool {
     let renewed = lease["spec"]["renewTime"].as_str().and_then(|text| time::parse_micro(text).ok());
     renewed.is_none_or(|renewed| now.as_second() - renewed.as_second() > seconds)
 }
 
 /// The addresses and ports of the live replicas.
 pub(super) fn live_replicas(reader: &dyn Reader, kind: &Kind, now: Timestamp) -> Vec<(IpAddr, u16)> {
-    let alive = i64::try_from(ENDPOINT_TTL.as_secs()).unwrap_or(i64::MAX);
-    let leases = identities(reader, kind);
+    let ttl_seconds = i64::try_from(ENDPOINT_TTL.as_secs()).unwrap_or(i64::MAX);
+    let leases = identity_leases(reader, kind);
     let addresses = leases.iter().filter_map(|lease| {
         let value = lease.value();
-        if is_older(&value, now, alive) {
+        if is_expired(&value, now, ttl_seconds) {
             return None;
         }
-        let (address, port) = meta::annotation(&value, ADDRESS)?.rsplit_once(':')?;
+        let (address, port) = meta::annotation(&value, ADDRESS_ANNOTATION)?.rsplit_once(':')?;
         Some((address.parse().ok()?, port.parse().ok()?))
     });
     addresses.collect()
@@ -163,7 +163,7 @@ pub(super) fn live_replicas(reader: &dyn Reader, kind: &Kind, now: Timestamp) ->
 
 #[async_trait]
 impl BootstrapController for Identity {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/start-kube-apiserver-identity-lease-controller"
     }
 
@@ -178,7 +178,7 @@ impl BootstrapController for Identity {
 
 #[async_trait]
 impl BootstrapController for LeaseCollector {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/start-kube-apiserver-identity-lease-garbage-collector"
     }
 

@@ -33,9 +33,9 @@ pub(crate) struct KubernetesService {
     leases: Arc<Kind>,
     /// The first address of the default range.
     cluster_ip: IpAddr,
-    own: (IpAddr, u16),
+    advertised: (IpAddr, u16),
     /// Whether this server is one of the endpoints.
-    reconciles: bool,
+    reconciles_endpoints: bool,
     /// Cancelled when this server is to leave the endpoints.
     shutdown_requested: CancellationToken,
 }
@@ -52,13 +52,13 @@ impl KubernetesService {
             slices: deps.kind("discovery.k8s.io", "endpointslices")?,
             leases: deps.kind("coordination.k8s.io", "leases")?,
             cluster_ip: range.nth(1),
-            own: (deps.advertise, deps.port),
-            reconciles: deps.config.endpoint_reconciler_type == EndpointReconciler::Lease,
+            advertised: (deps.advertise, deps.port),
+            reconciles_endpoints: deps.config.endpoint_reconciler_type == EndpointReconciler::Lease,
             shutdown_requested: deps.shutdown_requested.clone(),
         })
     }
 
-    async fn service(&self) -> Result<(), Status> {
+    async fn ensure_service(&self) -> Result<(), Status> {
         let object = json!({
             "apiVersion": "v1",
             "kind": "Service",
@@ -74,26 +74,28 @@ impl KubernetesService {
                 "ipFamilies": [if self.cluster_ip.is_ipv4() { "IPv4" } else { "IPv6" }],
                 "ipFamilyPolicy": "SingleStack",
                 "sessionAffinity": "None",
-                "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": self.own.1}],
+                "ports": [{"name": "https", "port": 443, "protocol": "TCP", "targetPort": self.advertised.1}],
             },
         });
-        let port = &object["spec"]["ports"];
+        let desired_ports = &object["spec"]["ports"];
         let reconcile = |value: &mut Value| {
             let same = value["spec"]["ports"].as_array().is_some_and(|ports| {
                 ports.len() == 1
-                    && ["name", "port", "protocol", "targetPort"].iter().all(|key| ports[0][key] == port[0][key])
+                    && ["name", "port", "protocol", "targetPort"]
+                        .iter()
+                        .all(|key| ports[0][key] == desired_ports[0][key])
             });
             if !same {
-                value["spec"]["ports"] = port.clone();
+                value["spec"]["ports"] = desired_ports.clone();
             }
         };
-        ensure(self.objects.as_ref(), self.check(), &self.services, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.check_name(), &self.services, &object, reconcile).await
     }
 
-    async fn endpoints(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
-        let listed: Vec<Value> = addresses.iter().map(|address| json!({"ip": address.to_string()})).collect();
-        let ports = json!([{"name": "https", "port": self.own.1, "protocol": "TCP"}]);
-        let subsets = if listed.is_empty() { json!([]) } else { json!([{"addresses": listed, "ports": ports}]) };
+    async fn ensure_endpoints(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
+        let entries: Vec<Value> = addresses.iter().map(|address| json!({"ip": address.to_string()})).collect();
+        let ports = json!([{"name": "https", "port": self.advertised.1, "protocol": "TCP"}]);
+        let subsets = if entries.is_empty() { json!([]) } else { json!([{"addresses": entries, "ports": ports}]) };
         let object = json!({
             "apiVersion": "v1",
             "kind": "Endpoints",
@@ -108,22 +110,22 @@ impl KubernetesService {
             meta::set_label(value, "endpointslice.kubernetes.io/skip-mirror", "true");
             value["subsets"] = subsets.clone();
         };
-        ensure(self.objects.as_ref(), self.check(), &self.endpoints, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.check_name(), &self.endpoints, &object, reconcile).await
     }
 
-    async fn slice(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
-        let v4 = self.own.0.is_ipv4();
+    async fn ensure_slice(&self, addresses: &BTreeSet<IpAddr>) -> Result<(), Status> {
+        let is_ipv4 = self.advertised.0.is_ipv4();
         let endpoints: Vec<Value> = addresses
             .iter()
-            .filter(|address| address.is_ipv4() == v4)
+            .filter(|address| address.is_ipv4() == is_ipv4)
             .map(|address| json!({"addresses": [address.to_string()], "conditions": {"ready": true}}))
             .collect();
-        let ports = json!([{"name": "https", "port": self.own.1, "protocol": "TCP"}]);
+        let ports = json!([{"name": "https", "port": self.advertised.1, "protocol": "TCP"}]);
         let object = json!({
             "apiVersion": "discovery.k8s.io/v1",
             "kind": "EndpointSlice",
             "metadata": {"namespace": NAMESPACE, "name": NAME, "labels": {"kubernetes.io/service-name": NAME}},
-            "addressType": if v4 { "IPv4" } else { "IPv6" },
+            "addressType": if is_ipv4 { "IPv4" } else { "IPv6" },
             "endpoints": endpoints,
             "ports": ports,
         });
@@ -132,13 +134,13 @@ impl KubernetesService {
             value["endpoints"] = json!(endpoints);
             value["ports"] = ports.clone();
         };
-        ensure(self.objects.as_ref(), self.check(), &self.slices, &object, reconcile).await
+        ensure(self.objects.as_ref(), self.check_name(), &self.slices, &object, reconcile).await
     }
 }
 
 #[async_trait]
 impl BootstrapController for KubernetesService {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/bootstrap-controller"
     }
 
@@ -153,17 +155,17 @@ impl BootstrapController for KubernetesService {
     }
 
     async fn run(&self) -> Result<(), Status> {
-        self.service().await?;
-        if !self.reconciles {
+        self.ensure_service().await?;
+        if !self.reconciles_endpoints {
             return Ok(());
         }
         let mut live_replicas = identity::live_replicas(self.objects.reader(), &self.leases, Timestamp::now());
-        live_replicas.retain(|one| *one != self.own);
+        live_replicas.retain(|replica| *replica != self.advertised);
         if !self.shutdown_requested.is_cancelled() {
-            live_replicas.push(self.own);
+            live_replicas.push(self.advertised);
         }
         let addresses: BTreeSet<IpAddr> = live_replicas.into_iter().map(|(address, _)| address).collect();
-        self.endpoints(&addresses).await?;
-        self.slice(&addresses).await
+        self.ensure_endpoints(&addresses).await?;
+        self.ensure_slice(&addresses).await
     }
 }

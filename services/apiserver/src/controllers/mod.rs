@@ -1,8 +1,8 @@
 //! The bootstrap controllers, which maintain the objects that the API server itself is responsible for.
 //!
-//! Each [`BootstrapController`] is idempotent, so all replicas run all of them. It runs as a supervised task: once the watch cache has
-//! synced, then periodically, and soon after a failure. Its health check passes after the first success, or after the first
-//! attempt where upstream's does not wait.
+//! Each [`BootstrapController`] is idempotent, so all replicas run all of them. It runs as a supervised task: once the
+//! watch cache has synced, then periodically, and soon after a failure. Its health check passes after the first
+//! success, or after the first attempt where upstream's does not wait.
 
 pub(crate) mod api_services;
 pub(crate) mod authentication_config;
@@ -40,13 +40,13 @@ use crate::error::Error;
 use crate::required_kinds;
 
 /// The initial retry delay of a failed controller. It doubles up to the controller's interval.
-const FIRST_RETRY: Duration = Duration::from_millis(200);
+const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// A controller that the API server runs itself to maintain built-in state.
 #[async_trait]
 pub(crate) trait BootstrapController: Send + Sync {
     /// The name of its health check, the same as upstream's for that work.
-    fn check(&self) -> &'static str;
+    fn check_name(&self) -> &'static str;
 
     /// The interval between runs.
     fn interval(&self) -> Duration;
@@ -93,28 +93,29 @@ impl ControllerContext {
     }
 }
 
-/// Starts all bootstrap controllers. `done` is called after each successful run.
+/// Starts all bootstrap controllers. `on_success` is called after each successful run.
 pub(crate) fn start<F>(
     deps: &ControllerContext,
     allocator: &Arc<Allocator>,
     tasks: &Tasks,
     health: &Health,
-    done: F,
+    on_success: F,
 ) -> Result<(), Error>
 where
     F: Fn(&'static str) + Clone + Send + Sync + 'static,
 {
-    let keep = |controllers: Vec<Arc<dyn BootstrapController>>| {
+    let spawn_all = |controllers: Vec<Arc<dyn BootstrapController>>| {
         for controller in controllers {
-            let flag = health.flag(controller.check(), Scope::Live);
-            let (cache, shutdown_requested, done) = (deps.cache.clone(), deps.shutdown_requested.clone(), done.clone());
-            tasks.supervise(format!("duty {}", controller.check()), move || {
+            let flag = health.flag(controller.check_name(), Scope::Live);
+            let (cache, shutdown_requested, on_success) =
+                (deps.cache.clone(), deps.shutdown_requested.clone(), on_success.clone());
+            tasks.supervise(format!("bootstrap controller {}", controller.check_name()), move || {
                 run_periodically(
                     controller.clone(),
                     cache.clone(),
                     shutdown_requested.clone(),
                     flag.clone(),
-                    done.clone(),
+                    on_success.clone(),
                 )
             });
         }
@@ -122,15 +123,15 @@ where
     // In the order of upstream's health endpoints.
     let identity = identity::Identity::new(deps)?;
     let lease_collector = identity.lease_collector();
-    keep(vec![
+    spawn_all(vec![
         Arc::new(definitions::Definitions::new(deps)?),
         Arc::new(namespaces::Namespaces::new(deps)?),
         Arc::new(authentication_config::AuthenticationConfig::new(deps)?),
         Arc::new(identity),
         Arc::new(lease_collector),
     ]);
-    checks::cache_synced(health, "poststarthook/storage-readiness", Scope::Live, &deps.cache);
-    keep(vec![
+    checks::add_cache_sync_check(health, "poststarthook/storage-readiness", Scope::Live, &deps.cache);
+    spawn_all(vec![
         Arc::new(repair::Repair::new(deps, allocator)?),
         Arc::new(roles::Roles::new(deps)?),
         Arc::new(priority_classes::PriorityClasses::new(deps)?),
@@ -150,42 +151,42 @@ async fn run_periodically(
     cache: Cache,
     shutdown_requested: CancellationToken,
     flag: Flag,
-    done: impl Fn(&'static str),
+    on_success: impl Fn(&'static str),
 ) {
     // Before the cache has synced, everything would appear to be missing.
-    if cache.heads().wait_for(|head| head.synced).await.is_err() {
+    if cache.watch_head().wait_for(|head| head.synced).await.is_err() {
         return;
     }
-    let mut backoff = Backoff::new(FIRST_RETRY, controller.interval());
+    let mut backoff = Backoff::new(INITIAL_RETRY_DELAY, controller.interval());
     loop {
-        let seen = controller.watched_kind().map(|kind| (kind, cache.edition(&kind.storage)));
-        let knew = shutdown_requested.is_cancelled();
-        let outcome = controller.run().await;
-        if outcome.is_ok() || !controller.blocks_readiness() {
+        let seen = controller.watched_kind().map(|kind| (kind, cache.snapshot_id(&kind.storage)));
+        let was_shutting_down = shutdown_requested.is_cancelled();
+        let result = controller.run().await;
+        if result.is_ok() || !controller.blocks_readiness() {
             flag.pass();
         }
-        match outcome {
+        match result {
             Ok(()) => {
-                done(controller.check());
+                on_success(controller.check_name());
                 backoff.reset();
-                let news = async {
+                let trigger = async {
                     tokio::select! {
                         () = changed(&cache, seen) => {}
-                        () = shutdown_requested.cancelled(), if !knew => {}
+                        () = shutdown_requested.cancelled(), if !was_shutting_down => {}
                     }
                 };
-                _ = tokio::time::timeout(controller.interval(), news).await;
+                _ = tokio::time::timeout(controller.interval(), trigger).await;
             }
             Err(status) => {
-                tracing::warn!(controller = controller.check(), error = %status, "bootstrap controller failed");
-                tokio::time::sleep(backoff.wait()).await;
+                tracing::warn!(controller = controller.check_name(), error = %status, "bootstrap controller failed");
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
 }
 
-/// Completes when a kind has changed since an edition. With `None`, never completes.
+/// Completes when a kind has changed since the snapshot with this ID. With `None`, never completes.
 async fn changed(cache: &Cache, since: Option<(&Kind, u64)>) {
-    let Some((kind, edition)) = since else { return std::future::pending().await };
-    cache.changed(&kind.storage, edition).await;
+    let Some((kind, snapshot_id)) = since else { return std::future::pending().await };
+    cache.changed(&kind.storage, snapshot_id).await;
 }

@@ -30,7 +30,7 @@ impl Namespaces {
 
 #[async_trait]
 impl BootstrapController for Namespaces {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/start-system-namespaces-controller"
     }
 
@@ -39,10 +39,10 @@ impl BootstrapController for Namespaces {
     }
 
     async fn run(&self) -> Result<(), Status> {
-        let wanted = NAMESPACES.iter().map(|name| {
+        let desired = NAMESPACES.iter().map(|name| {
             let object = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}});
             (self.kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check(), wanted.collect(), |_, _| {}).await
+        ensure_all(&self.objects, self.check_name(), desired.collect(), |_, _| {}).await
     }
 }

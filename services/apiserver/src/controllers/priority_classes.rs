@@ -41,7 +41,7 @@ impl PriorityClasses {
 
 #[async_trait]
 impl BootstrapController for PriorityClasses {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/scheduling/bootstrap-system-priority-classes"
     }
 
@@ -50,7 +50,7 @@ impl BootstrapController for PriorityClasses {
     }
 
     async fn run(&self) -> Result<(), Status> {
-        let wanted = CLASSES.iter().map(|(name, value, description)| {
+        let desired = CLASSES.iter().map(|(name, value, description)| {
             let object = json!({
                 "apiVersion": "scheduling.k8s.io/v1",
                 "kind": "PriorityClass",
@@ -60,6 +60,6 @@ impl BootstrapController for PriorityClasses {
             });
             (self.kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check(), wanted.collect(), |_, _| {}).await
+        ensure_all(&self.objects, self.check_name(), desired.collect(), |_, _| {}).await
     }
 }

@@ -22,39 +22,39 @@ use crate::aggregation::{Aggregation, Server, entries};
 use crate::openapi::{Remote, Remotes, Specification};
 
 /// The timeouts for a resource list and for a full document.
-const TIMEOUT: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
+const TIMEOUTS: [Duration; 2] = [Duration::from_secs(5), Duration::from_secs(60)];
 /// The polling intervals for a server that responded, and for one that did not.
 const POLL_INTERVALS: [Duration; 2] = [Duration::from_secs(60), Duration::from_secs(5)];
 /// When a server is polled again if its last poll reported no result, not even a failure.
 const LOST_POLL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The maximum number of concurrent polls.
-const MAX_CONCURRENT: usize = 16;
+const MAX_CONCURRENT_POLLS: usize = 16;
 /// How long readiness waits for the first poll of all servers.
 const FIRST_POLL_TIMEOUT: Duration = Duration::from_secs(10);
 
-const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const AGGREGATED_MEDIA_TYPE: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 /// The controller that fetches the documents of aggregated servers.
 pub(crate) struct RemoteDocuments {
     poller: Poller,
     /// Only the controller's own task uses it.
-    round: Mutex<Round>,
+    state: Mutex<PollState>,
 }
 
 /// The past and current polls.
 #[derive(Default)]
-struct Round {
+struct PollState {
     /// By APIService name.
-    polls: HashMap<String, LastPoll>,
+    last: HashMap<String, LastPoll>,
     in_flight: JoinSet<(Arc<Server>, Remote)>,
     /// Whether an earlier round has run.
-    later: bool,
+    has_run: bool,
 }
 
 /// The server that was last polled, and when that result expires.
 struct LastPoll {
     server: Arc<Server>,
-    until: Instant,
+    expires_at: Instant,
 }
 
 /// Polls one server.
@@ -68,31 +68,31 @@ struct Poller {
 impl RemoteDocuments {
     /// Creates the controller.
     pub(crate) fn new(deps: &ControllerContext) -> Self {
-        Self::of(deps.aggregation.clone())
+        Self::with_aggregation(deps.aggregation.clone())
     }
 
-    fn of(aggregation: Aggregation) -> Self {
-        Self { poller: Poller { aggregation }, round: Mutex::default() }
+    fn with_aggregation(aggregation: Aggregation) -> Self {
+        Self { poller: Poller { aggregation }, state: Mutex::default() }
     }
 
     /// Starts the polls that are due, up to the concurrency limit.
-    fn begin(&self, round: &mut Round) {
+    fn start_due_polls(&self, state: &mut PollState) {
         let aggregation = &self.poller.aggregation;
         let (servers, remotes, now) = (aggregation.servers(), aggregation.remotes().load_full(), Instant::now());
-        round.polls.retain(|name, _| servers.iter().any(|server| server.name == *name));
+        state.last.retain(|name, _| servers.iter().any(|server| server.name == *name));
         for server in servers.iter() {
-            let polls = round.polls.get(&server.name);
-            let is_current = polls.is_some_and(|polls| Arc::ptr_eq(&polls.server, server) && now < polls.until);
-            if is_current || round.in_flight.len() >= MAX_CONCURRENT {
+            let last = state.last.get(&server.name);
+            let is_current = last.is_some_and(|last| Arc::ptr_eq(&last.server, server) && now < last.expires_at);
+            if is_current || state.in_flight.len() >= MAX_CONCURRENT_POLLS {
                 continue;
             }
-            let before = remotes.get(&server.group, &server.version).cloned();
+            let previous = remotes.get(&server.group, &server.version).cloned();
             let (poller, server) = (self.poller.clone(), server.clone());
-            round
-                .polls
-                .insert(server.name.clone(), LastPoll { server: server.clone(), until: now + LOST_POLL_TIMEOUT });
-            round.in_flight.spawn(async move {
-                let remote = poller.read(&server, before.as_ref()).await;
+            state
+                .last
+                .insert(server.name.clone(), LastPoll { server: server.clone(), expires_at: now + LOST_POLL_TIMEOUT });
+            state.in_flight.spawn(async move {
+                let remote = poller.fetch(&server, previous.as_ref()).await;
                 (server, remote)
             });
         }
@@ -102,15 +102,15 @@ impl RemoteDocuments {
     fn publish(&self, remote: Option<Remote>) {
         let aggregation = &self.poller.aggregation;
         let (remotes, remote) = (aggregation.remotes(), remote.map(Arc::new));
-        let before = remotes.load_full();
-        let of = |server: &Arc<Server>| {
+        let previous = remotes.load_full();
+        let remote_for = |server: &Arc<Server>| {
             let remote =
                 remote.as_ref().filter(|remote| remote.group == server.group && remote.version == server.version);
-            remote.or_else(|| before.get(&server.group, &server.version)).cloned()
+            remote.or_else(|| previous.get(&server.group, &server.version)).cloned()
         };
-        let now = Remotes::new(aggregation.servers().iter().filter_map(of).collect());
-        if !now.is(&before) {
-            remotes.store(Arc::new(now));
+        let updated = Remotes::new(aggregation.servers().iter().filter_map(remote_for).collect());
+        if !updated.is_same(&previous) {
+            remotes.store(Arc::new(updated));
         }
     }
 }
@@ -130,10 +130,10 @@ impl Poller {
     }
 
     /// Fetches a server's documents, falling back to the previous ones.
-    async fn read(&self, server: &Server, before: Option<&Arc<Remote>>) -> Remote {
+    async fn fetch(&self, server: &Server, previous: Option<&Arc<Remote>>) -> Remote {
         let entry = match &server.discovery {
-            Some(list) => Ok(json!({"resources": entries::converted(list)})),
-            None if server.available => self.resources(server).await,
+            Some(list) => Ok(json!({"resources": entries::from_resource_list(list)})),
+            None if server.available => self.fetch_resources(server).await,
             None => Err("service unavailable".to_owned()),
         };
         if let Err(reason) = &entry {
@@ -143,70 +143,74 @@ impl Poller {
                 "failed to fetch an aggregated API's discovery document"
             );
         }
-        let fresh = entry.is_ok();
+        let is_fresh = entry.is_ok();
         let mut remote = Remote {
             group: server.group.clone(),
             version: server.version.clone(),
             group_priority: server.group_priority,
             version_priority: server.version_priority,
-            entry: entry.ok().or_else(|| Some(before?.entry.clone())).unwrap_or_else(|| json!({})),
-            fresh,
-            document: before.and_then(|before| before.document.clone()),
-            specification: before.and_then(|before| before.specification.clone()),
-            etag: before.map(|before| before.etag.clone()).unwrap_or_default(),
+            entry: entry.ok().or_else(|| Some(previous?.entry.clone())).unwrap_or_else(|| json!({})),
+            fresh: is_fresh,
+            openapi_v3_url: previous.and_then(|previous| previous.openapi_v3_url.clone()),
+            specification: previous.and_then(|previous| previous.specification.clone()),
+            etag: previous.map(|previous| previous.etag.clone()).unwrap_or_default(),
         };
-        if fresh && server.available {
-            self.document(server, &mut remote).await;
-            self.specification(server, &mut remote).await;
+        if is_fresh && server.available {
+            self.fetch_openapi_v3_url(server, &mut remote).await;
+            self.fetch_openapi_v2(server, &mut remote).await;
         }
         remote
     }
 
     /// Fetches its resources, in the form of the aggregated discovery document.
-    async fn resources(&self, server: &Server) -> Result<Value, String> {
+    async fn fetch_resources(&self, server: &Server) -> Result<Value, String> {
         let root = if server.group.is_empty() { "/api" } else { "/apis" };
-        let all = self.get(server, root, &[(ACCEPT, AGGREGATED)], TIMEOUT[0]).await?;
-        let content_type = all.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-        if all.status() == 200 && content_type.contains("as=APIGroupDiscoveryList") && content_type.contains("v=v2") {
-            let list: Value = deep::from_slice(all.body()).map_err(|error| error.to_string())?;
+        let response = self.get(server, root, &[(ACCEPT, AGGREGATED_MEDIA_TYPE)], TIMEOUTS[0]).await?;
+        let content_type =
+            response.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+        if response.status() == 200
+            && content_type.contains("as=APIGroupDiscoveryList")
+            && content_type.contains("v=v2")
+        {
+            let list: Value = deep::from_slice(response.body()).map_err(|error| error.to_string())?;
             return Ok(entries::find(&list, &server.group, &server.version));
         }
         let path = server.path();
-        let list = self.get(server, &path, &[(ACCEPT, "application/json")], TIMEOUT[0]).await?;
+        let list = self.get(server, &path, &[(ACCEPT, "application/json")], TIMEOUTS[0]).await?;
         if list.status() != 200 {
             return Err(format!("failed to download legacy discovery for {path}: {}", list.status()));
         }
         let list: Value = deep::from_slice(list.body()).map_err(|error| error.to_string())?;
-        Ok(json!({"resources": entries::converted(&list)}))
+        Ok(json!({"resources": entries::from_resource_list(&list)}))
     }
 
     /// Fetches the location of its OpenAPI document.
-    async fn document(&self, server: &Server, remote: &mut Remote) {
-        if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUT[0]).await
+    async fn fetch_openapi_v3_url(&self, server: &Server, remote: &mut Remote) {
+        if let Ok(index) = self.get(server, "/openapi/v3", &[(ACCEPT, "application/json")], TIMEOUTS[0]).await
             && !index.status().is_server_error()
         {
             let index: Value = deep::from_slice(index.body()).unwrap_or_default();
             let key = server.path();
             let url = &index["paths"][key.trim_start_matches('/')]["serverRelativeURL"];
-            remote.document = url.as_str().map(str::to_owned);
+            remote.openapi_v3_url = url.as_str().map(str::to_owned);
         }
     }
 
     /// Fetches its Swagger document.
-    async fn specification(&self, server: &Server, remote: &mut Remote) {
+    async fn fetch_openapi_v2(&self, server: &Server, remote: &mut Remote) {
         let headers = [(ACCEPT, "application/json"), (IF_NONE_MATCH, remote.etag.as_str())];
         let headers = if remote.etag.is_empty() { &headers[..1] } else { &headers[..] };
-        let Ok(response) = self.get(server, "/openapi/v2", headers, TIMEOUT[1]).await else { return };
+        let Ok(response) = self.get(server, "/openapi/v2", headers, TIMEOUTS[1]).await else { return };
         if response.status() != 200 {
             return;
         }
         let etag = response.headers().get(ETAG).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned();
         let path = format!("{}/", server.path());
-        let read = move || {
+        let parse = move || {
             let document: Value = deep::from_slice(response.body()).ok()?;
             Some(Arc::new(Specification::new(document, &path)))
         };
-        if let Ok(Some(specification)) = tokio::task::spawn_blocking(read).await {
+        if let Ok(Some(specification)) = tokio::task::spawn_blocking(parse).await {
             (remote.specification, remote.etag) = (Some(specification), etag);
         }
     }
@@ -214,7 +218,7 @@ impl Poller {
 
 #[async_trait]
 impl BootstrapController for RemoteDocuments {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/apiservice-discovery-controller"
     }
 
@@ -223,24 +227,24 @@ impl BootstrapController for RemoteDocuments {
     }
 
     async fn run(&self) -> Result<(), Status> {
-        let mut round = self.round.lock().await;
+        let mut state = self.state.lock().await;
         // Slower responses are picked up in a later round.
-        let timeout = if std::mem::replace(&mut round.later, true) { self.interval() } else { FIRST_POLL_TIMEOUT };
-        let until = Instant::now() + timeout;
+        let timeout = if std::mem::replace(&mut state.has_run, true) { self.interval() } else { FIRST_POLL_TIMEOUT };
+        let deadline = Instant::now() + timeout;
         self.publish(None);
         loop {
-            self.begin(&mut round);
-            let (server, remote) = match timeout_at(until, round.in_flight.join_next()).await {
-                Ok(Some(Ok(reported))) => reported,
+            self.start_due_polls(&mut state);
+            let (server, remote) = match timeout_at(deadline, state.in_flight.join_next()).await {
+                Ok(Some(Ok(result))) => result,
                 Ok(Some(Err(error))) => {
                     tracing::error!(%error, "request to an aggregated API server failed");
                     continue;
                 }
                 Ok(None) | Err(_) => return Ok(()),
             };
-            match round.polls.get_mut(&server.name) {
-                Some(polls) if Arc::ptr_eq(&polls.server, &server) => {
-                    polls.until = Instant::now() + if remote.fresh { POLL_INTERVALS[0] } else { POLL_INTERVALS[1] };
+            match state.last.get_mut(&server.name) {
+                Some(last) if Arc::ptr_eq(&last.server, &server) => {
+                    last.expires_at = Instant::now() + if remote.fresh { POLL_INTERVALS[0] } else { POLL_INTERVALS[1] };
                     self.publish(Some(remote));
                 }
                 // Its APIService was deleted or has changed.
@@ -278,27 +282,28 @@ mod tests {
         let listen = || TcpListener::bind("127.0.0.1:0").unwrap();
         // One server accepts connections but never responds, and the other is not listening.
         let unresponsive = listen();
-        let (unresponsive_port, gone_port) =
+        let (unresponsive_port, closed_port) =
             (unresponsive.local_addr().unwrap().port(), listen().local_addr().unwrap().port());
-        let reader = Objects::of([
+        let reader = Objects::new([
             json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "here", "namespace": "a"},
                 "spec": {"type": "ExternalName", "externalName": "127.0.0.1"}}),
-            api_service("gone.example.com", gone_port, 1),
+            api_service("gone.example.com", closed_port, 1),
         ]);
         let config = Config::try_parse_from(["trireme-apiserver"]).unwrap();
         let aggregation = Aggregation::new(reader.clone(), Registry::builtin(), &config).unwrap();
-        let controller = RemoteDocuments::of(aggregation.clone());
-        let priority = |group: &str| aggregation.remotes().load().get(group, "v1").map(|known| known.version_priority);
+        let controller = RemoteDocuments::with_aggregation(aggregation.clone());
+        let priority =
+            |group: &str| aggregation.remotes().load().get(group, "v1").map(|remote| remote.version_priority);
         controller.run().await.unwrap();
         assert_eq!(priority("gone.example.com"), Some(1));
 
         reader.put(api_service("silent.example.com", unresponsive_port, 1));
         controller.run().await.unwrap();
-        assert_eq!(controller.round.lock().await.in_flight.len(), 1);
+        assert_eq!(controller.state.lock().await.in_flight.len(), 1);
         // A change is picked up while another poll is pending, and that server is not polled twice.
-        reader.put(api_service("gone.example.com", gone_port, 2));
+        reader.put(api_service("gone.example.com", closed_port, 2));
         controller.run().await.unwrap();
         assert_eq!((priority("gone.example.com"), priority("silent.example.com")), (Some(2), None));
-        assert_eq!(controller.round.lock().await.in_flight.len(), 1);
+        assert_eq!(controller.state.lock().await.in_flight.len(), 1);
     }
 }

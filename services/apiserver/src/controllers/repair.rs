@@ -1,7 +1,7 @@
 //! Reconciles the records of allocated cluster IPs and node ports with the Services.
 //!
-//! Trireme writes both in one transaction. This repairs what another API server, a restore or a manual edit of the store
-//! has left.
+//! Trireme writes both in one transaction. This repairs what another API server, a restore or a manual edit of the
+//! store has left.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -42,31 +42,31 @@ impl Repair {
         })
     }
 
-    /// Creates missing records and deletes orphaned ones. `held` are the expected records by name. `records` were read
-    /// before `held` was built, so that none is newer than what it is compared with.
+    /// Creates missing records and deletes orphaned ones. `expected` holds the expected records by name. `records` were
+    /// read before `expected` was built, so that none is newer than what it is compared with.
     async fn repair(
         &self,
         kind: &Arc<Kind>,
-        held: &BTreeMap<String, Value>,
+        expected: &BTreeMap<String, Value>,
         records: &BTreeMap<&str, &Arc<Stored>>,
     ) -> Result<(), Status> {
-        let what = &*kind.singular;
-        let context = Context::internal(self.check());
-        for (name, record) in held.iter().filter(|(name, _)| !records.contains_key(name.as_str())) {
+        let resource = &*kind.singular;
+        let context = Context::internal(self.check_name());
+        for (name, record) in expected.iter().filter(|(name, _)| !records.contains_key(name.as_str())) {
             match self.objects.create(&context, kind, "", record.clone()).await {
-                Ok(_) => tracing::warn!(what, name, "a Service's address or port had no allocation record"),
+                Ok(_) => tracing::warn!(resource, name, "a Service's address or port had no allocation record"),
                 Err(status) if status.is_already_exists() => {}
                 Err(status) => return Err(status),
             }
         }
-        for (name, record) in records.iter().filter(|(name, _)| !held.contains_key(**name)) {
+        for (name, record) in records.iter().filter(|(name, _)| !expected.contains_key(**name)) {
             let created = meta::creation_timestamp(&record.value());
             let age = created.map_or(0, |created| context.now.as_second() - created.as_second());
             if age < GRACE_SECONDS {
                 continue;
             }
             if remove(self.objects.as_ref(), &context, kind, record, false).await? {
-                tracing::warn!(what, name, "found an allocation record without a Service");
+                tracing::warn!(resource, name, "found an allocation record without a Service");
             }
         }
         Ok(())
@@ -75,7 +75,7 @@ impl Repair {
 
 #[async_trait]
 impl BootstrapController for Repair {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/start-service-ip-repair-controllers"
     }
 
@@ -91,19 +91,19 @@ impl BootstrapController for Repair {
         }
         let reservations = self.allocator.reservations();
         let (addresses, ports) = (reader.list(&self.addresses, None), reader.list(reservations, None));
-        let (mut held_addresses, mut held_ports) = (BTreeMap::new(), BTreeMap::new());
+        let (mut expected_addresses, mut expected_ports) = (BTreeMap::new(), BTreeMap::new());
         for service in reader.list(&self.services, None) {
             let service = service.value();
             for address in allocator::addresses_of(&service).iter().filter_map(|ip| ip.parse::<IpAddr>().ok()) {
-                held_addresses.insert(address.to_string(), self.allocator.record(address, &service));
+                expected_addresses.insert(address.to_string(), self.allocator.ip_address_object(address, &service));
             }
             for port in allocator::ports_of(&service) {
-                held_ports.insert(port.to_string(), allocator::reservation(port, &service));
+                expected_ports.insert(port.to_string(), allocator::reservation(port, &service));
             }
         }
         let managed = addresses.iter().filter(|record| record.label(MANAGED_BY) == Some(MANAGER));
-        self.repair(&self.addresses, &held_addresses, &by_name(managed)).await?;
-        self.repair(reservations, &held_ports, &by_name(ports.iter())).await
+        self.repair(&self.addresses, &expected_addresses, &by_name(managed)).await?;
+        self.repair(reservations, &expected_ports, &by_name(ports.iter())).await
     }
 }
 

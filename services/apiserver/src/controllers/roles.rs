@@ -1,7 +1,7 @@
 //! Reconciles the default roles and bindings.
 //!
-//! An administrator's additions stay, and missing rules are restored unless the auto-update annotation is false. A binding
-//! to the wrong role is recreated, since `roleRef` is immutable.
+//! An administrator's additions stay, and missing rules are restored unless the auto-update annotation is false. A
+//! binding to the wrong role is recreated, since `roleRef` is immutable.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use crate::error::Error;
 const AUTOUPDATE: &str = "rbac.authorization.kubernetes.io/autoupdate";
 
 /// The controller's health check.
-pub(crate) const CHECK: &str = "poststarthook/rbac/bootstrap-roles";
+pub(crate) const CHECK_NAME: &str = "poststarthook/rbac/bootstrap-roles";
 
 /// The controller that maintains the default roles and bindings.
 pub(crate) struct Roles {
@@ -50,22 +50,22 @@ impl Roles {
     }
 
     /// Deletes a default binding that refers to the wrong role.
-    async fn replace_wrong_binding(&self, kind: &Arc<Kind>, wanted: &Value) -> Result<(), Status> {
-        let (namespace, name) = (meta::namespace(wanted), meta::name(wanted));
+    async fn delete_wrong_binding(&self, kind: &Arc<Kind>, desired: &Value) -> Result<(), Status> {
+        let (namespace, name) = (meta::namespace(desired), meta::name(desired));
         let Some(stored) = self.objects.reader().get(kind, namespace, name) else { return Ok(()) };
         let value = stored.value();
-        if is_unmanaged(&value) || value["roleRef"] == wanted["roleRef"] {
+        if is_unmanaged(&value) || value["roleRef"] == desired["roleRef"] {
             return Ok(());
         }
-        let context = Context::internal(self.check());
+        let context = Context::internal(self.check_name());
         remove(self.objects.as_ref(), &context, kind, &stored, false).await.map(|_| ())
     }
 }
 
 #[async_trait]
 impl BootstrapController for Roles {
-    fn check(&self) -> &'static str {
-        CHECK
+    fn check_name(&self) -> &'static str {
+        CHECK_NAME
     }
 
     fn interval(&self) -> Duration {
@@ -78,7 +78,7 @@ impl BootstrapController for Roles {
             let kind = if meta::namespace(&object).is_empty() { &self.cluster_roles } else { &self.roles };
             (kind.clone(), object)
         });
-        ensure_all(&self.objects, self.check(), roles.collect(), reconcile_role).await?;
+        ensure_all(&self.objects, self.check_name(), roles.collect(), reconcile_role).await?;
         let bindings: Vec<(Arc<Kind>, Value)> = policy::bindings()
             .iter()
             .filter(|binding| self.has_recorder || binding.name != policy::HISTORY_READERS)
@@ -89,9 +89,9 @@ impl BootstrapController for Roles {
             })
             .collect();
         for (kind, object) in &bindings {
-            self.replace_wrong_binding(kind, object).await?;
+            self.delete_wrong_binding(kind, object).await?;
         }
-        ensure_all(&self.objects, self.check(), bindings, reconcile_binding).await
+        ensure_all(&self.objects, self.check_name(), bindings, reconcile_binding).await
     }
 }
 
@@ -103,33 +103,33 @@ fn rules(role: &Value) -> Vec<PolicyRule> {
     role.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default()
 }
 
-fn reconcile_role(wanted: &Value, role: &mut Value) {
+fn reconcile_role(desired: &Value, role: &mut Value) {
     if is_unmanaged(role) {
         return;
     }
-    merge_map(wanted, role, "labels");
-    merge_map(wanted, role, "annotations");
-    if wanted.get("aggregationRule").is_some() {
-        role["aggregationRule"] = wanted["aggregationRule"].clone();
+    merge_map(desired, role, "labels");
+    merge_map(desired, role, "annotations");
+    if desired.get("aggregationRule").is_some() {
+        role["aggregationRule"] = desired["aggregationRule"].clone();
         return;
     }
-    let mut has = rules(role);
+    let mut current = rules(role);
     let missing: Vec<PolicyRule> =
-        rules(wanted).into_iter().filter(|rule| covers(&has, std::slice::from_ref(rule)).is_err()).collect();
+        rules(desired).into_iter().filter(|rule| covers(&current, std::slice::from_ref(rule)).is_err()).collect();
     if !missing.is_empty() {
-        has.extend(missing);
-        role["rules"] = json!(has);
+        current.extend(missing);
+        role["rules"] = json!(current);
     }
 }
 
-fn reconcile_binding(wanted: &Value, binding: &mut Value) {
+fn reconcile_binding(desired: &Value, binding: &mut Value) {
     if is_unmanaged(binding) {
         return;
     }
-    merge_map(wanted, binding, "labels");
-    merge_map(wanted, binding, "annotations");
-    for subject in wanted["subjects"].as_array().into_iter().flatten() {
-        if !tree::items(&binding["subjects"]).any(|known| known == subject) {
+    merge_map(desired, binding, "labels");
+    merge_map(desired, binding, "annotations");
+    for subject in desired["subjects"].as_array().into_iter().flatten() {
+        if !tree::items(&binding["subjects"]).any(|existing| existing == subject) {
             tree::push(&mut binding["subjects"], subject.clone());
         }
     }
@@ -141,16 +141,16 @@ mod tests {
 
     #[test]
     fn restores_missing_rules_and_preserves_added_ones() {
-        let wanted = json!({"metadata": {"labels": {"a": "b"}}, "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]});
+        let desired = json!({"metadata": {"labels": {"a": "b"}}, "rules": [{"verbs": ["get"], "apiGroups": [""], "resources": ["pods"]}]});
         let mut role =
             json!({"metadata": {}, "rules": [{"verbs": ["list"], "apiGroups": [""], "resources": ["nodes"]}]});
-        reconcile_role(&wanted, &mut role);
+        reconcile_role(&desired, &mut role);
         assert_eq!(role["rules"].as_array().unwrap().len(), 2);
         let before = role.clone();
-        reconcile_role(&wanted, &mut role);
+        reconcile_role(&desired, &mut role);
         assert_eq!(role, before, "a second run changes nothing");
-        let mut alone = json!({"metadata": {"annotations": {AUTOUPDATE: "false"}}, "rules": []});
-        reconcile_role(&wanted, &mut alone);
-        assert!(rules(&alone).is_empty());
+        let mut unmanaged = json!({"metadata": {"annotations": {AUTOUPDATE: "false"}}, "rules": []});
+        reconcile_role(&desired, &mut unmanaged);
+        assert!(rules(&unmanaged).is_empty());
     }
 }

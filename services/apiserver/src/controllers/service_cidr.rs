@@ -25,7 +25,7 @@ pub(crate) struct ServiceCidr {
 }
 
 impl ServiceCidr {
-    /// Publishes the ranges of the flags.
+    /// Creates the controller, which publishes the configured service IP ranges.
     pub(crate) fn new(deps: &ControllerContext, allocator: &Allocator) -> Result<Self, Error> {
         Ok(Self {
             objects: deps.objects.clone(),
@@ -37,7 +37,7 @@ impl ServiceCidr {
 
 #[async_trait]
 impl BootstrapController for ServiceCidr {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         "poststarthook/start-kubernetes-service-cidr-controller"
     }
 
@@ -52,10 +52,10 @@ impl BootstrapController for ServiceCidr {
             "metadata": {"name": NAME},
             "spec": {"cidrs": self.ranges},
         });
-        ensure(self.objects.as_ref(), self.check(), &self.kind, &object, |_| {}).await?;
-        let context = Context::internal(self.check());
+        ensure(self.objects.as_ref(), self.check_name(), &self.kind, &object, |_| {}).await?;
+        let context = Context::internal(self.check_name());
         let mut change = |value: &mut Value| {
-            if !conditions::holds(value, "Ready") {
+            if !conditions::is_true(value, "Ready") {
                 let message = "Kubernetes default Service CIDR is ready";
                 conditions::set(value, "Ready", true, "", message, &time::format(context.now));
             }

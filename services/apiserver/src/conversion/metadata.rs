@@ -8,22 +8,22 @@ use trireme_machinery::{field, meta};
 
 /// Checks that a converted object is the same object in the requested version. The error starts with what is invalid,
 /// worded as if this were the only object, because upstream converts each one separately.
-pub(super) fn check(original: &Value, converted: &Value, api_version: &str) -> Result<(), String> {
+pub(super) fn check_identity(original: &Value, converted: &Value, api_version: &str) -> Result<(), String> {
     let found = meta::api_version(converted);
     if found != api_version {
         return Err(format!("object at index 0: invalid groupVersion (expected {api_version}, received {found})"));
     }
-    let (wanted, found) = (meta::kind(original), meta::kind(converted));
-    if found != wanted {
-        return Err(format!("object at index 0: invalid kind (expected {wanted}, received {found})"));
+    let (expected, found) = (meta::kind(original), meta::kind(converted));
+    if found != expected {
+        return Err(format!("object at index 0: invalid kind (expected {expected}, received {found})"));
     }
-    let same = |what: &str, wanted: &str, found: &str| match wanted == found {
+    let check_same = |field_name: &str, expected: &str, found: &str| match expected == found {
         true => Ok(()),
-        false => Err(format!("object: must have the same {what}: {wanted} != {found}")),
+        false => Err(format!("object: must have the same {field_name}: {expected} != {found}")),
     };
-    same("name", meta::name(original), meta::name(converted))?;
-    same("namespace", meta::namespace(original), meta::namespace(converted))?;
-    same("UID", meta::uid(original), meta::uid(converted))
+    check_same("name", meta::name(original), meta::name(converted))?;
+    check_same("namespace", meta::namespace(original), meta::namespace(converted))?;
+    check_same("UID", meta::uid(original), meta::uid(converted))
 }
 
 /// Restores the converted object's original metadata, except for labels and annotations.
@@ -34,15 +34,15 @@ pub(super) fn restore(original: &Value, mut converted: Value) -> Result<Value, S
         None => return Err("missing metadata in converted object".to_owned()),
     };
     let mut retained = original["metadata"].as_object().cloned().unwrap_or_default();
-    for part in ["labels", "annotations"] {
-        match returned.get(part) {
-            None | Some(Value::Null) => _ = retained.remove(part),
+    for section in ["labels", "annotations"] {
+        match returned.get(section) {
+            None | Some(Value::Null) => _ = retained.remove(section),
             Some(Value::Object(pairs)) => {
-                check_pairs(part, pairs, retained.get(part))?;
-                retained.insert(part.to_owned(), Value::Object(pairs.clone()));
+                check_pairs(section, pairs, retained.get(section))?;
+                retained.insert(section.to_owned(), Value::Object(pairs.clone()));
             }
             Some(other) => {
-                return Err(format!("invalid metadata.{part} of type {} in converted object", kind_of(other)));
+                return Err(format!("invalid metadata.{section} of type {} in converted object", kind_of(other)));
             }
         }
     }
@@ -50,15 +50,18 @@ pub(super) fn restore(original: &Value, mut converted: Value) -> Result<Value, S
     Ok(converted)
 }
 
-fn check_pairs(part: &str, pairs: &Map<String, Value>, before: Option<&Value>) -> Result<(), String> {
+fn check_pairs(section: &str, pairs: &Map<String, Value>, before: Option<&Value>) -> Result<(), String> {
     if let Some((key, value)) = pairs.iter().find(|(_, value)| !value.is_string()) {
-        return Err(format!("metadata.{part}[{key}] must be a string, but is {} in converted object", kind_of(value)));
+        return Err(format!(
+            "metadata.{section}[{key}] must be a string, but is {} in converted object",
+            kind_of(value)
+        ));
     }
     if before.and_then(Value::as_object) == Some(pairs) {
         return Ok(());
     }
     let (pairs, at) = (Value::Object(pairs.clone()), Path::new("metadata"));
-    let errors = match part {
+    let errors = match section {
         "labels" => metadata::labels(&pairs, &at.child("labels")),
         _ => metadata::annotations(&pairs, &at.child("annotation")),
     };
@@ -75,13 +78,15 @@ mod tests {
     #[test]
     fn only_labels_and_annotations_change() {
         let original = json!({"metadata": {"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "1"}, "annotations": {"a": "1"}}});
-        let reported = |metadata: Value| restore(&original, json!({"metadata": metadata, "spec": 1}));
-        let converted = reported(json!({"name": "b", "labels": {"l": "2"}})).unwrap();
+        let restore_from = |metadata: Value| restore(&original, json!({"metadata": metadata, "spec": 1}));
+        let converted = restore_from(json!({"name": "b", "labels": {"l": "2"}})).unwrap();
         let retained = json!({"name": "a", "uid": "u", "finalizers": ["f"], "labels": {"l": "2"}});
         assert_eq!(converted, json!({"metadata": retained, "spec": 1}));
-        assert!(reported(json!({"labels": {"l": 2}})).unwrap_err().starts_with("metadata.labels[l] must be a string"));
         assert!(
-            reported(json!({"labels": {"l": "not a value"}}))
+            restore_from(json!({"labels": {"l": 2}})).unwrap_err().starts_with("metadata.labels[l] must be a string")
+        );
+        assert!(
+            restore_from(json!({"labels": {"l": "not a value"}}))
                 .unwrap_err()
                 .starts_with("metadata.labels: Invalid value")
         );
@@ -91,10 +96,10 @@ mod tests {
     #[test]
     fn converted_object_must_keep_its_identity() {
         let object = |version: &str, uid: &str| json!({"apiVersion": version, "kind": "X", "metadata": {"name": "a", "uid": uid}});
-        let reported = |converted: &Value| check(&object("g/v1", "u"), converted, "g/v2");
-        assert_eq!(reported(&object("g/v2", "u")), Ok(()));
+        let check_converted = |converted: &Value| check_identity(&object("g/v1", "u"), converted, "g/v2");
+        assert_eq!(check_converted(&object("g/v2", "u")), Ok(()));
         let reason = "object at index 0: invalid groupVersion (expected g/v2, received g/v1)";
-        assert_eq!(reported(&object("g/v1", "u")).unwrap_err(), reason);
-        assert_eq!(reported(&object("g/v2", "w")).unwrap_err(), "object: must have the same UID: u != w");
+        assert_eq!(check_converted(&object("g/v1", "u")).unwrap_err(), reason);
+        assert_eq!(check_converted(&object("g/v2", "w")).unwrap_err(), "object: must have the same UID: u != w");
     }
 }

@@ -1,7 +1,7 @@
 //! Converts objects between the versions of their kind.
 //!
-//! Built-in kinds have conversion functions. A custom resource either only changes its `apiVersion`, or is converted by its
-//! definition's webhook ([`review`]).
+//! Built-in kinds have conversion functions. A custom resource either only changes its `apiVersion`, or is converted by
+//! its definition's webhook ([`review`]).
 
 mod metadata;
 mod review;
@@ -18,20 +18,20 @@ use crate::webhooks::{Clients, Target};
 
 /// Whether objects of a kind are converted by a webhook.
 #[must_use]
-pub(crate) fn is_by_webhook(kind: &Kind) -> bool {
+pub(crate) fn uses_webhook(kind: &Kind) -> bool {
     kind.custom.as_ref().is_some_and(|custom| custom.conversion.is_some())
 }
 
 /// Converts an object from the storage version to the version of `to`, where that needs no webhook.
 #[must_use]
-pub(crate) fn downgraded(to: &Kind, object: Value) -> Value {
+pub(crate) fn downgrade(to: &Kind, object: Value) -> Value {
     let mut object = to.hooks.downgrade(object);
     meta::set_gvk(&mut object, &to.gvk());
-    if to.custom.is_some() { pruned(to, object) } else { object }
+    if to.custom.is_some() { prune(to, object) } else { object }
 }
 
 /// Drops the fields that the version does not have.
-fn pruned(kind: &Kind, object: Value) -> Value {
+fn prune(kind: &Kind, object: Value) -> Value {
     match kind.decode(object.clone(), Strictness::Ignore) {
         Ok((object, _)) => object,
         // The object was written under another schema. Validation reports the problem.
@@ -59,25 +59,26 @@ impl Converter {
         if from.api_version() == to.api_version() {
             return Ok(object);
         }
-        if !is_by_webhook(to) {
-            return Ok(downgraded(to, from.hooks.upgrade(object)));
+        if !uses_webhook(to) {
+            return Ok(downgrade(to, from.hooks.upgrade(object)));
         }
-        let mut converted = self.by_webhook(to, vec![object]).await?;
+        let mut converted = self.convert_with_webhook(to, vec![object]).await?;
         converted.pop().ok_or_else(|| Status::internal("conversion returned no object"))
     }
 
     /// Converts custom resources from their declared versions to that of `to`, in one webhook request.
-    pub(crate) async fn by_webhook(&self, to: &Kind, mut objects: Vec<Value>) -> Result<Vec<Value>, Status> {
+    pub(crate) async fn convert_with_webhook(&self, to: &Kind, mut objects: Vec<Value>) -> Result<Vec<Value>, Status> {
         let api_version = to.api_version();
-        let other: Vec<usize> =
+        let to_convert: Vec<usize> =
             (0..objects.len()).filter(|at| meta::api_version(&objects[*at]) != api_version).collect();
         let conversion = to.custom.as_ref().and_then(|custom| custom.conversion.as_ref());
-        let (Some(conversion), Some(first)) = (conversion, other.first()) else { return Ok(objects) };
+        let (Some(conversion), Some(first)) = (conversion, to_convert.first()) else { return Ok(objects) };
         let gvk = meta::gvk(&objects[*first]);
         let failed =
             |reason: String| Status::failure(500, Reason::Unknown, format!("conversion webhook for {gvk} {reason}"));
-        let target = Target::read(&conversion.client_config).map_err(|reason| failed(format!("failed: {reason}")))?;
-        let pending: Vec<&Value> = other.iter().map(|at| &objects[*at]).collect();
+        let target = Target::from_client_config(&conversion.client_config)
+            .map_err(|reason| failed(format!("failed: {reason}")))?;
+        let pending: Vec<&Value> = to_convert.iter().map(|at| &objects[*at]).collect();
         let request = review::ConversionRequest::new(&conversion.review_versions, &api_version, &pending)
             .ok_or_else(|| Status::failure(500, Reason::Unknown, "no supported conversion review versions"))?;
         // A read outside any trace does not start one here.
@@ -93,15 +94,15 @@ impl Converter {
             .await
             .map_err(|reason| failed(format!("failed: {reason}")))?;
         let converted = request.verify(response).map_err(|reason| failed(format!("failed: {reason}")))?;
-        if converted.len() != other.len() {
-            return Err(failed(format!("returned {} objects, expected {}", converted.len(), other.len())));
+        if converted.len() != to_convert.len() {
+            return Err(failed(format!("returned {} objects, expected {}", converted.len(), to_convert.len())));
         }
-        for (at, converted) in other.into_iter().zip(converted) {
-            let is_same = metadata::check(&objects[at], &converted, &api_version);
-            is_same.map_err(|reason| failed(format!("returned invalid {reason}")))?;
+        for (at, converted) in to_convert.into_iter().zip(converted) {
+            let identity_check = metadata::check_identity(&objects[at], &converted, &api_version);
+            identity_check.map_err(|reason| failed(format!("returned invalid {reason}")))?;
             let restored = metadata::restore(&objects[at], converted);
             let restored = restored.map_err(|reason| failed(format!("returned invalid metadata: {reason}")))?;
-            objects[at] = pruned(to, restored);
+            objects[at] = prune(to, restored);
         }
         Ok(objects)
     }

@@ -26,11 +26,11 @@ pub(super) struct ConversionRequest {
 pub(super) struct Response {
     uid: Option<String>,
     converted_objects: Option<Vec<Value>>,
-    result: Option<Outcome>,
+    result: Option<ResultStatus>,
 }
 
 #[derive(Debug, Default, Deserialize)]
-struct Outcome {
+struct ResultStatus {
     status: Option<String>,
     message: Option<String>,
 }
@@ -40,8 +40,9 @@ struct Outcome {
 impl ConversionRequest {
     /// Builds a request for objects in a version. Returns `None` if the webhook supports none of this server's review
     /// versions.
-    pub(super) fn new(understood: &[String], api_version: &str, objects: &[&Value]) -> Option<Self> {
-        let version = understood.iter().find_map(|known| VERSIONS.into_iter().find(|version| version == known))?;
+    pub(super) fn new(webhook_versions: &[String], api_version: &str, objects: &[&Value]) -> Option<Self> {
+        let version =
+            webhook_versions.iter().find_map(|offered| VERSIONS.into_iter().find(|version| version == offered))?;
         let uid = Uuid::new_v4().to_string();
         let review = json!({
             "kind": KIND,
@@ -79,35 +80,34 @@ mod tests {
     #[test]
     fn invalid_response_errors_match_upstream() {
         let object = json!({"kind": "X"});
-        let send = |versions: &[&str]| {
+        let new_request = |versions: &[&str]| {
             let versions: Vec<String> = versions.iter().map(|version| (*version).to_owned()).collect();
             ConversionRequest::new(&versions, "example.com/v2", &[&object])
         };
-        assert!(send(&["v7"]).is_none());
-        let request = send(&["v7", "v1", "v1beta1"]).unwrap();
+        assert!(new_request(&["v7"]).is_none());
+        let request = new_request(&["v7", "v1", "v1beta1"]).unwrap();
         let sent: Value = serde_json::from_slice(&request.body).unwrap();
         assert_eq!(sent["request"]["desiredAPIVersion"], "example.com/v2");
         assert_eq!(sent["request"]["objects"], json!([object]));
-        let reported =
-            |request: &ConversionRequest, reply: Value| request.verify(serde_json::from_value(reply).unwrap());
+        let verify = |request: &ConversionRequest, reply: Value| request.verify(serde_json::from_value(reply).unwrap());
         let version = json!("apiextensions.k8s.io/v1");
         let reply = |response: Value| json!({"kind": KIND, "apiVersion": version, "response": response});
         assert_eq!(
-            reported(&request, json!({"response": {}})).unwrap_err(),
+            verify(&request, json!({"response": {}})).unwrap_err(),
             "expected webhook response of apiextensions.k8s.io/v1, Kind=ConversionReview, got /, Kind="
         );
-        assert_eq!(reported(&request, reply(Value::Null)).unwrap_err(), "no response provided");
-        let rejected = reported(&request, reply(json!({"uid": "x"}))).unwrap_err();
+        assert_eq!(verify(&request, reply(Value::Null)).unwrap_err(), "no response provided");
+        let rejected = verify(&request, reply(json!({"uid": "x"}))).unwrap_err();
         assert_eq!(rejected, format!("expected response.uid=\"{}\", got \"x\"", request.uid));
         let outcome = |result: Value| reply(json!({"uid": request.uid, "result": result, "convertedObjects": [1]}));
-        let rejected = reported(&request, outcome(json!({"status": "Failure", "message": "no such port"})));
+        let rejected = verify(&request, outcome(json!({"status": "Failure", "message": "no such port"})));
         assert_eq!(rejected.unwrap_err(), "no such port");
-        let rejected = reported(&request, outcome(json!({}))).unwrap_err();
+        let rejected = verify(&request, outcome(json!({}))).unwrap_err();
         assert_eq!(rejected, "response.result.status was '', not 'Success'");
-        assert_eq!(reported(&request, outcome(json!({"status": "Success"}))).unwrap(), [json!(1)]);
+        assert_eq!(verify(&request, outcome(json!({"status": "Success"}))).unwrap(), [json!(1)]);
         // The older review version is accepted without a kind or uid.
-        let request = send(&["v1beta1"]).unwrap();
+        let request = new_request(&["v1beta1"]).unwrap();
         let reply = json!({"response": {"result": {"status": "Success"}, "convertedObjects": [2]}});
-        assert_eq!(reported(&request, reply).unwrap(), [json!(2)]);
+        assert_eq!(verify(&request, reply).unwrap(), [json!(2)]);
     }
 }

@@ -9,7 +9,7 @@ use crate::openapi::Remotes;
 /// The list for `/api` (`core`) or `/apis`.
 pub(super) fn list(registry: &Registry, remotes: &Remotes, core: bool) -> Value {
     let entry = |group: &str, version: &String| match remotes.get(group, version) {
-        Some(remote) => remote.discovery(),
+        Some(remote) => remote.discovery_entry(),
         None => version_entry(registry, group, version),
     };
     let items: Vec<Value> = groups::served(registry, remotes)

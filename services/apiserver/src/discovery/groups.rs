@@ -17,21 +17,21 @@ pub(super) struct Group {
 
 /// The groups of a registry and of aggregated servers.
 pub(super) fn served(registry: &Registry, remotes: &Remotes) -> Vec<Group> {
-    let mut known: Vec<(&str, &str, (i64, i64))> = Vec::new();
+    let mut versions: Vec<(&str, &str, (i64, i64))> = Vec::new();
     for remote in remotes.iter() {
-        known.push((&remote.group, &remote.version, (remote.group_priority, remote.version_priority)));
+        versions.push((&remote.group, &remote.version, (remote.group_priority, remote.version_priority)));
     }
     for kind in registry.iter() {
         let (group, version) = (kind.group.as_str(), kind.version.as_str());
-        if !known.iter().any(|(known, of, _)| (*known, *of) == (group, version)) {
-            known.push((group, version, priorities::of(group, version)));
+        if !versions.iter().any(|(seen_group, seen_version, _)| (*seen_group, *seen_version) == (group, version)) {
+            versions.push((group, version, priorities::lookup(group, version)));
         }
     }
-    known.sort_by(|(_, a, (_, first)), (_, b, (_, second))| {
+    versions.sort_by(|(_, a, (_, first)), (_, b, (_, second))| {
         second.cmp(first).then_with(|| trireme_kinds::compare_versions(a, b))
     });
     let mut groups: Vec<(i64, Group)> = Vec::new();
-    for (name, version, (priority, _)) in known {
+    for (name, version, (priority, _)) in versions {
         match groups.iter_mut().find(|(_, group)| group.name == name) {
             Some((highest, group)) => {
                 *highest = priority.max(*highest);

@@ -7,48 +7,48 @@ use trireme_kinds::Registry;
 
 use super::Discovery;
 use crate::cache::Cache;
-use crate::contract::{Documents, Page, Request};
+use crate::contract::{DocumentResponse, Documents, Request};
 use crate::openapi::Remotes;
 
 /// Rebuilds the documents whenever CRDs change the kinds, or an aggregated server's discovery changes.
-pub(crate) struct Latest {
+pub(crate) struct DiscoveryCache {
     cache: Cache,
     remotes: Arc<ArcSwap<Remotes>>,
     address: String,
-    built: ArcSwap<Built>,
+    snapshot: ArcSwap<Snapshot>,
 }
 
-struct Built {
-    of: (Arc<Registry>, Arc<Remotes>),
+struct Snapshot {
+    inputs: (Arc<Registry>, Arc<Remotes>),
     documents: Discovery,
 }
 
-// === impl Latest ===
+// === impl DiscoveryCache ===
 
-impl Latest {
+impl DiscoveryCache {
     /// Serves the documents for the kinds in `cache` and for aggregated servers. `address` is as in [`Discovery::new`].
     #[must_use]
     pub(crate) fn new(cache: Cache, remotes: Arc<ArcSwap<Remotes>>, address: &str) -> Self {
-        let built = ArcSwap::from_pointee(Built::new(cache.kinds(), remotes.load_full(), address));
-        Self { cache, remotes, address: address.to_owned(), built }
+        let snapshot = ArcSwap::from_pointee(Snapshot::new(cache.kinds(), remotes.load_full(), address));
+        Self { cache, remotes, address: address.to_owned(), snapshot }
     }
 }
 
-impl Documents for Latest {
-    fn handle(&self, request: &Request) -> Option<Page> {
+impl Documents for DiscoveryCache {
+    fn handle(&self, request: &Request) -> Option<DocumentResponse> {
         let (kinds, remotes) = (self.cache.kinds(), self.remotes.load_full());
-        let built = self.built.load();
-        if !Arc::ptr_eq(&built.of.0, &kinds) || !Arc::ptr_eq(&built.of.1, &remotes) {
-            self.built.store(Arc::new(Built::new(kinds, remotes, &self.address)));
+        let snapshot = self.snapshot.load();
+        if !Arc::ptr_eq(&snapshot.inputs.0, &kinds) || !Arc::ptr_eq(&snapshot.inputs.1, &remotes) {
+            self.snapshot.store(Arc::new(Snapshot::new(kinds, remotes, &self.address)));
         }
-        self.built.load().documents.respond(request)
+        self.snapshot.load().documents.respond(request)
     }
 }
 
-// === impl Built ===
+// === impl Snapshot ===
 
-impl Built {
+impl Snapshot {
     fn new(kinds: Arc<Registry>, remotes: Arc<Remotes>, address: &str) -> Self {
-        Self { documents: Discovery::new(&kinds, &remotes, address), of: (kinds, remotes) }
+        Self { documents: Discovery::new(&kinds, &remotes, address), inputs: (kinds, remotes) }
     }
 }

@@ -24,10 +24,10 @@ pub(super) fn groups(registry: &Registry, remotes: &Remotes) -> Value {
 }
 
 /// `/apis/<group>`, and the element of `/apis`.
-pub(super) fn group(group: &Group, alone: bool) -> Value {
+pub(super) fn group(group: &Group, with_type_meta: bool) -> Value {
     let version = |v: &String| json!({"groupVersion": format!("{}/{v}", group.name), "version": v});
     let mut out = Map::new();
-    if alone {
+    if with_type_meta {
         out.insert("kind".into(), json!("APIGroup"));
         out.insert("apiVersion".into(), json!("v1"));
     }

@@ -19,14 +19,14 @@ use sha2::{Digest, Sha256, Sha512};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::gvk;
 
-pub(crate) use latest::Latest;
+pub(crate) use latest::DiscoveryCache;
 pub(crate) use paths::all as paths;
 pub(crate) use version::version;
 
-use crate::contract::{Body, Page, RawResponse, Request};
+use crate::contract::{Body, DocumentResponse, RawResponse, Request};
 use crate::openapi::Remotes;
 use crate::rest;
-use crate::rest::accept::{self, Form, Format};
+use crate::rest::accept::{self, Encoding, Format};
 
 /// All discovery documents of a set of kinds.
 pub(crate) struct Discovery {
@@ -54,20 +54,23 @@ impl Document {
     }
 
     /// Encodes the document in a format other than JSON, which is rarely requested.
-    fn in_form(&self, form: &Form) -> Bytes {
+    fn encode_as(&self, form: &Encoding) -> Bytes {
         match form.format {
             Format::Json => self.body.clone(),
-            _ => serde_json::from_slice(&self.body).map(|value| rest::encoded(&value, form)).unwrap_or_default().into(),
+            _ => serde_json::from_slice(&self.body)
+                .map(|value| rest::encode_value(&value, form))
+                .unwrap_or_default()
+                .into(),
         }
     }
 }
 
 /// The media type parameters of aggregated discovery.
-const AGGREGATED: &str = ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
+const AGGREGATED_PARAMETERS: &str = ";g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
 impl Discovery {
-    /// Builds the documents for `registry` and for aggregated servers. `address` is where clients outside every named
-    /// range reach this server.
+    /// Builds the documents for `registry` and for aggregated servers. `address` is the server address advertised for
+    /// the client CIDR `0.0.0.0/0`.
     #[must_use]
     pub(crate) fn new(registry: &Registry, remotes: &Remotes, address: &str) -> Self {
         let mut documents = HashMap::new();
@@ -92,7 +95,7 @@ impl Discovery {
         }
     }
 
-    fn respond(&self, request: &Request) -> Option<Page> {
+    fn respond(&self, request: &Request) -> Option<DocumentResponse> {
         let path = match request.info.path.as_str() {
             "/" => "/",
             path => path.trim_end_matches('/'),
@@ -103,37 +106,49 @@ impl Discovery {
             "/apis" => Some(&self.apis),
             _ => None,
         };
-        let none_match = request.if_none_match.as_deref();
-        if let Some((list, format)) = aggregated.zip(accept::aggregated(&request.accept)) {
-            return Some(respond(list, &Form { format, ..Form::default() }, AGGREGATED, none_match, true));
+        let if_none_match = request.if_none_match.as_deref();
+        if let Some((list, format)) = aggregated.zip(accept::negotiate_aggregated(&request.accept)) {
+            return Some(respond(
+                list,
+                &Encoding { format, ..Encoding::default() },
+                AGGREGATED_PARAMETERS,
+                if_none_match,
+                true,
+            ));
         }
         // These two are not API objects.
         let is_json = matches!(path, "/" | "/version");
-        Some(match if is_json { Some(Form::default()) } else { accept::plain(&request.accept) } {
-            Some(form) => respond(document, &form, "", none_match, aggregated.is_some()),
-            None => Page::Status(Box::new(accept::not_acceptable())),
+        Some(match if is_json { Some(Encoding::default()) } else { accept::negotiate_plain(&request.accept) } {
+            Some(form) => respond(document, &form, "", if_none_match, aggregated.is_some()),
+            None => DocumentResponse::Status(Box::new(accept::not_acceptable())),
         })
     }
 }
 
-fn respond(document: &Document, form: &Form, parameters: &str, none_match: Option<&str>, tagged: bool) -> Page {
+fn respond(
+    document: &Document,
+    form: &Encoding,
+    parameters: &str,
+    if_none_match: Option<&str>,
+    varies_by_accept: bool,
+) -> DocumentResponse {
     let mut headers = Vec::new();
-    if tagged {
+    if varies_by_accept {
         headers.push(("Vary".to_owned(), "Accept".to_owned()));
-        if parameters == AGGREGATED {
+        if parameters == AGGREGATED_PARAMETERS {
             headers.push(("ETag".to_owned(), document.etag.clone()));
             headers.push(("Cache-Control".to_owned(), "public".to_owned()));
         }
     }
-    let unchanged = parameters == AGGREGATED && none_match == Some(document.etag.as_str());
-    let (code, body) = if unchanged { (304, Bytes::new()) } else { (200, document.in_form(form)) };
+    let unchanged = parameters == AGGREGATED_PARAMETERS && if_none_match == Some(document.etag.as_str());
+    let (code, body) = if unchanged { (304, Bytes::new()) } else { (200, document.encode_as(form)) };
     let content_type = format!("{}{parameters}", form.format.media_type());
-    Page::Raw(RawResponse { code, content_type, headers, body: Body::Full(body) })
+    DocumentResponse::Raw(RawResponse { code, content_type, headers, body: Body::Full(body) })
 }
 
 /// Kinds that upstream still stores in an older version, whose hash clients know. Trireme stores them as v1, which
 /// upstream can read.
-const STORED_AS: [(&str, &str, &str); 5] = [
+const UPSTREAM_STORAGE_VERSIONS: [(&str, &str, &str); 5] = [
     ("apiextensions.k8s.io", "customresourcedefinitions", "v1beta1"),
     ("certificates.k8s.io", "clustertrustbundles", "v1beta1"),
     ("certificates.k8s.io", "podcertificaterequests", "v1beta1"),
@@ -144,7 +159,7 @@ const STORED_AS: [(&str, &str, &str); 5] = [
 /// The hash that lets clients detect a change of a kind's storage version.
 fn storage_version_hash(kind: &Kind) -> String {
     let (group, version) = gvk::split_api_version(&kind.storage_version);
-    let stored = STORED_AS.iter().find(|(g, plural, _)| *g == group && *plural == kind.plural);
+    let stored = UPSTREAM_STORAGE_VERSIONS.iter().find(|(g, plural, _)| *g == group && *plural == kind.plural);
     let version = stored.map_or(version, |(_, _, version)| *version);
     let digest = Sha256::digest(format!("{group}/{version}/{}", kind.kind));
     STANDARD.encode(&digest[..8])

@@ -6,8 +6,8 @@ use trireme_machinery::gvk;
 use super::groups;
 use crate::openapi::Remotes;
 
-const BEFORE: [&str; 5] = ["/.well-known/openid-configuration", "/api", "/api/v1", "/apis", "/apis/"];
-const AFTER: [&str; 8] = [
+const API_PATHS: [&str; 5] = ["/.well-known/openid-configuration", "/api", "/api/v1", "/apis", "/apis/"];
+const OTHER_PATHS: [&str; 8] = [
     "/metrics",
     "/metrics/slis",
     "/openapi/v2",
@@ -20,7 +20,7 @@ const AFTER: [&str; 8] = [
 
 /// The health checks that upstream publishes under `poststarthook/`. The health endpoints themselves serve those that
 /// are implemented here ([`crate::checks`] and the bootstrap controllers).
-const HEALTH_CHECKS: [&str; 30] = [
+const POST_START_HOOKS: [&str; 30] = [
     "start-apiserver-admission-initializer",
     "generic-apiserver-start-informers",
     "priority-and-fairness-config-consumer",
@@ -56,28 +56,28 @@ const HEALTH_CHECKS: [&str; 30] = [
 /// All paths, sorted.
 #[must_use]
 pub(crate) fn all(registry: &Registry, remotes: &Remotes) -> Vec<String> {
-    let mut paths: Vec<String> = BEFORE.iter().chain(&AFTER).map(ToString::to_string).collect();
+    let mut paths: Vec<String> = API_PATHS.iter().chain(&OTHER_PATHS).map(ToString::to_string).collect();
     for group in groups::served(registry, remotes).iter().filter(|group| !group.name.is_empty()) {
         paths.push(format!("/apis/{}", group.name));
         paths.extend(group.versions.iter().map(|version| gvk::path(&group.name, version)));
     }
     paths.extend(["/flagz", "/healthz", "/livez", "/readyz"].map(str::to_owned));
-    for (page, own) in PAGES {
-        paths.extend(own.iter().map(|check| format!("/{page}/{check}")));
-        paths.extend(hooks().map(|hook| format!("/{page}/{hook}")));
+    for (endpoint, checks) in HEALTH_ENDPOINTS {
+        paths.extend(checks.iter().map(|check| format!("/{endpoint}/{check}")));
+        paths.extend(hooks().map(|hook| format!("/{endpoint}/{hook}")));
     }
     paths.sort();
     paths
 }
 
-const PAGES: [(&str, &[&str]); 3] = [
+const HEALTH_ENDPOINTS: [(&str, &[&str]); 3] = [
     ("healthz", &["ping", "log", "loopback-serving-certificate", "etcd"]),
     ("livez", &["ping", "log", "loopback-serving-certificate", "etcd"]),
     ("readyz", &["ping", "log", "etcd", "etcd-readiness", "informer-sync", "shutdown"]),
 ];
 
 fn hooks() -> impl Iterator<Item = String> {
-    HEALTH_CHECKS.iter().map(|name| match *name {
+    POST_START_HOOKS.iter().map(|name| match *name {
         "autoregister-completion" => name.to_string(),
         name => format!("poststarthook/{name}"),
     })

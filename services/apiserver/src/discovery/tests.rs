@@ -9,7 +9,7 @@ fn first_difference(path: &str, want: &Value, got: &Value) -> Option<String> {
             a.iter().zip(b).enumerate().find_map(|(i, (a, b))| first_difference(&format!("{path}[{i}]"), a, b))
         }
         (a, b) if a == b => None,
-        (a, b) => Some(format!("{path}:\n  upstream {a}\n  ours     {b}")),
+        (a, b) => Some(format!("{path}:\n  upstream {a}\n  trireme  {b}")),
     }
 }
 
@@ -49,14 +49,16 @@ fn documents_match_upstream() {
 }
 
 #[test]
-fn accept_chooses_the_form() {
+fn accept_header_selects_the_format() {
     let discovery = Discovery::new(Registry::builtin(), &Remotes::default(), "192.0.2.2:26443");
     let send = |path: &str, accept: &str| {
         let mut request = Request { accept: accept.to_owned(), ..Request::default() };
         request.info.path = path.to_owned();
         match discovery.respond(&request) {
-            Some(Page::Raw(RawResponse { content_type, body: Body::Full(body), .. })) => (content_type, body),
-            Some(Page::Status(status)) => (status.code.to_string(), Bytes::new()),
+            Some(DocumentResponse::Raw(RawResponse { content_type, body: Body::Full(body), .. })) => {
+                (content_type, body)
+            }
+            Some(DocumentResponse::Status(status)) => (status.code.to_string(), Bytes::new()),
             _ => panic!("no response"),
         }
     };
@@ -77,18 +79,18 @@ fn accept_chooses_the_form() {
         let (content_type, body) = send(path, accept);
         assert_eq!(content_type, accept);
         // The encoded document has the same content as the JSON form.
-        let message = trireme_machinery::codec::protobuf::open(&body).unwrap();
+        let message = trireme_machinery::codec::protobuf::decode_envelope(&body).unwrap();
         assert_eq!(message.kind, kind);
         let ty = Registry::builtin().type_of(&message.api_version, kind).unwrap();
         let schema = Registry::builtin().schema();
-        let reported = trireme_machinery::codec::protobuf::decode(schema, ty, message.raw).unwrap();
-        let normal = |value: Value| {
+        let decoded = trireme_machinery::codec::protobuf::decode(schema, ty, message.raw).unwrap();
+        let normalize = |value: Value| {
             let strictness = trireme_machinery::schema::decode::Strictness::Ignore;
             let mut value = trireme_machinery::schema::decode::normalise(schema, ty, value, strictness).unwrap().0;
             value.as_object_mut().unwrap().retain(|key, _| !matches!(key.as_str(), "kind" | "apiVersion"));
             value
         };
         let json = send(path, &accept.replace(protobuf, "application/json")).1;
-        assert_eq!(normal(reported), normal(serde_json::from_slice(&json).unwrap()));
+        assert_eq!(normalize(decoded), normalize(serde_json::from_slice(&json).unwrap()));
     }
 }

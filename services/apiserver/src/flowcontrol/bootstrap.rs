@@ -5,7 +5,7 @@ use trireme_machinery::meta;
 
 /// The API group of flow control objects.
 pub(crate) const GROUP: &str = "flowcontrol.apiserver.k8s.io";
-/// The annotation that says whether a suggested object is updated automatically.
+/// The annotation that specifies whether a suggested object is updated automatically.
 pub(crate) const AUTOUPDATE: &str = "apf.kubernetes.io/autoupdate-spec";
 const MANDATORY: [&str; 2] = ["exempt", "catch-all"];
 
@@ -18,7 +18,7 @@ const LEVELS: [(&str, i64, i64, i64, i64); 6] = [
     ("workload-low", 100, 90, 128, 6),
     ("global-default", 20, 50, 128, 6),
 ];
-const QUEUE_LENGTH: i64 = 50;
+const QUEUE_LENGTH_LIMIT: i64 = 50;
 
 /// A schema: name, level, precedence, distinguisher method, subjects, rules.
 type Schema = (&'static str, &'static str, i64, &'static str, &'static [&'static str], Rules);
@@ -105,8 +105,8 @@ pub(crate) fn levels() -> Vec<Value> {
         "limited": {"nominalConcurrencyShares": 5, "lendablePercent": 0, "limitResponse": {"type": "Reject"}},
     });
     let mut all = vec![level("exempt", exempt), level("catch-all", catch_all)];
-    all.extend(LEVELS.iter().map(|(name, shares, lendable, queues, hand)| {
-        let queuing = json!({"queues": queues, "handSize": hand, "queueLengthLimit": QUEUE_LENGTH});
+    all.extend(LEVELS.iter().map(|(name, shares, lendable, queues, hand_size)| {
+        let queuing = json!({"queues": queues, "handSize": hand_size, "queueLengthLimit": QUEUE_LENGTH_LIMIT});
         let limited = json!({
             "nominalConcurrencyShares": shares,
             "lendablePercent": lendable,
@@ -122,7 +122,7 @@ pub(crate) fn schemas() -> Vec<Value> {
     SCHEMAS.iter().map(|row| schema(*row)).collect()
 }
 
-fn schema((name, level, precedence, by, subjects, rules): (&str, &str, i64, &str, &[&str], Rules)) -> Value {
+fn schema((name, level, precedence, distinguisher, subjects, rules): (&str, &str, i64, &str, &[&str], Rules)) -> Value {
     let subjects: Vec<Value> = subjects.iter().filter_map(|subject| subject_object(subject)).collect();
     let mut rule = rule_object(rules);
     rule["subjects"] = json!(subjects);
@@ -131,8 +131,8 @@ fn schema((name, level, precedence, by, subjects, rules): (&str, &str, i64, &str
         "matchingPrecedence": precedence,
         "rules": [rule],
     });
-    if !by.is_empty() {
-        spec["distinguisherMethod"] = json!({"type": by});
+    if !distinguisher.is_empty() {
+        spec["distinguisherMethod"] = json!({"type": distinguisher});
     }
     json!({"apiVersion": format!("{GROUP}/v1"), "kind": "FlowSchema", "metadata": metadata(name), "spec": spec})
 }

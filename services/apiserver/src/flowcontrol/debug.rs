@@ -10,13 +10,13 @@ use trireme_machinery::gvk::api_version;
 use super::FlowControl;
 use super::level::{Level, WaitHandle, WaitingRequest};
 use super::queue::{Cost, Queue, Work};
-use crate::contract::{Body, Documents, Page, RawResponse, Request, RequestInfo};
+use crate::contract::{Body, DocumentResponse, Documents, RawResponse, Request, RequestInfo};
 
 const PATH_PREFIX: &str = "/debug/api_priority_and_fairness/";
 /// The minimum column width, including padding.
 const MIN_COLUMN_WIDTH: usize = 8;
 
-const LEVELS: [&str; 10] = [
+const LEVEL_COLUMNS: [&str; 10] = [
     "PriorityLevelName",
     "ActiveQueues",
     "IsIdle",
@@ -28,7 +28,7 @@ const LEVELS: [&str; 10] = [
     "TimedoutRequests",
     "CancelledRequests",
 ];
-const QUEUES: [&str; 9] = [
+const QUEUE_COLUMNS: [&str; 9] = [
     "PriorityLevelName",
     "Index",
     "PendingRequests",
@@ -39,7 +39,7 @@ const QUEUES: [&str; 9] = [
     "MaxSeatsSum",
     "TotalWorkSum",
 ];
-const REQUESTS: [&str; 10] = [
+const REQUEST_COLUMNS: [&str; 10] = [
     "PriorityLevelName",
     "FlowSchemaName",
     "QueueIndex",
@@ -52,10 +52,10 @@ const REQUESTS: [&str; 10] = [
     "StartTime",
 ];
 /// The extra columns for `includeRequestDetails`.
-const DETAILS: [&str; 8] =
+const DETAIL_COLUMNS: [&str; 8] =
     ["UserName", "Verb", "APIPath", "Namespace", "Name", "APIVersion", "Resource", "SubResource"];
 /// The start time shown for a request that is still waiting.
-const NEVER: &str = "0001-01-01T00:00:00Z";
+const ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
 type Row = Vec<String>;
 
@@ -70,80 +70,80 @@ pub(super) struct LevelStatus {
 pub(crate) struct DebugEndpoints(pub(crate) FlowControl);
 
 impl Documents for DebugEndpoints {
-    fn handle(&self, request: &Request) -> Option<Page> {
+    fn handle(&self, request: &Request) -> Option<DocumentResponse> {
         let levels = self.0.inner.levels.load();
         let rows = match request.info.path.strip_prefix(PATH_PREFIX)? {
-            "dump_priority_levels" => levels.iter().map(level).collect(),
-            "dump_queues" => levels.iter().flat_map(queues).collect(),
+            "dump_priority_levels" => levels.iter().map(level_row).collect(),
+            "dump_queues" => levels.iter().flat_map(queue_rows).collect(),
             "dump_requests" => {
                 let details = request.param("includeRequestDetails").is_some_and(|value| !value.is_empty());
-                let more: &[&str] = if details { &DETAILS } else { &[] };
-                let rows = levels.iter().flat_map(|rendered| requests(rendered, details)).collect();
-                return Some(page(&[&REQUESTS[..], more].concat(), rows));
+                let extra_columns: &[&str] = if details { &DETAIL_COLUMNS } else { &[] };
+                let rows = levels.iter().flat_map(|status| request_rows(status, details)).collect();
+                return Some(table_response(&[&REQUEST_COLUMNS[..], extra_columns].concat(), rows));
             }
             _ => return None,
         };
-        let header: &[&str] = if request.info.path.ends_with("levels") { &LEVELS } else { &QUEUES };
-        Some(page(header, rows))
+        let header: &[&str] = if request.info.path.ends_with("levels") { &LEVEL_COLUMNS } else { &QUEUE_COLUMNS };
+        Some(table_response(header, rows))
     }
 }
 
-fn level(LevelStatus { level, quiescing }: &LevelStatus) -> Row {
-    let (active, waiting, running) = level.inspect(|queues| {
-        let active = queues.each().iter().filter(|queue| !queue.waiting.is_empty()).count();
+fn level_row(LevelStatus { level: level_row, quiescing }: &LevelStatus) -> Row {
+    let (active, waiting, running) = level_row.inspect(|queues| {
+        let active = queues.queues().iter().filter(|queue| !queue.waiting.is_empty()).count();
         (active, queues.waiting(), queues.running())
     });
     let idle = waiting == 0 && running == 0;
-    let mut row = vec![level.name.clone(), active.to_string(), idle.to_string(), quiescing.to_string()];
+    let mut row = vec![level_row.name.clone(), active.to_string(), idle.to_string(), quiescing.to_string()];
     row.extend([waiting, running].map(|count| count.to_string()));
-    row.extend(level.tally(waiting).map(|count| count.to_string()));
+    row.extend(level_row.request_counts(waiting).map(|count| count.to_string()));
     row
 }
 
-fn queues(LevelStatus { level, .. }: &LevelStatus) -> Vec<Row> {
+fn queue_rows(LevelStatus { level, .. }: &LevelStatus) -> Vec<Row> {
     let row = |(index, queue): (usize, &Queue<WaitHandle>)| {
-        let seats = |count: fn(Cost) -> usize| queue.waiting.iter().map(|one| count(one.cost)).sum::<usize>();
+        let seats = |count: fn(Cost) -> usize| queue.waiting.iter().map(|entry| count(entry.cost)).sum::<usize>();
         vec![
             level.name.clone(),
             index.to_string(),
             queue.waiting.len().to_string(),
             queue.running.to_string(),
             queue.seats.to_string(),
-            seat_seconds(queue.next),
+            seat_seconds(queue.next_dispatch),
             seats(|cost| cost.seats).to_string(),
-            seats(Cost::most).to_string(),
-            seat_seconds(queue.load),
+            seats(Cost::max_seats).to_string(),
+            seat_seconds(queue.waiting_work),
         ]
     };
-    level.inspect(|queues| queues.each().iter().enumerate().map(row).collect())
+    level.inspect(|queues| queues.queues().iter().enumerate().map(row).collect())
 }
 
-fn requests(LevelStatus { level, .. }: &LevelStatus, details: bool) -> Vec<Row> {
+fn request_rows(LevelStatus { level, .. }: &LevelStatus, details: bool) -> Vec<Row> {
     level.inspect(|queues| {
-        let waiting = queues.each().iter().enumerate();
-        let waiting =
-            waiting.flat_map(|(queue, all)| all.waiting.iter().enumerate().map(move |(at, one)| (queue, at, one)));
+        let waiting = queues.queues().iter().enumerate();
+        let waiting = waiting
+            .flat_map(|(index, queue)| queue.waiting.iter().enumerate().map(move |(at, entry)| (index, at, entry)));
         waiting
-            .map(|(queue, at, one)| {
-                let WaitingRequest { schema, flow, user, info, arrived_at } = &one.waiter.request;
-                let lingers = i64::try_from(one.cost.lingers.as_nanos()).unwrap_or(i64::MAX);
+            .map(|(queue_index, at, entry)| {
+                let WaitingRequest { schema, flow, user, info, arrived_at } = &entry.waiter.request;
+                let latency_nanos = i64::try_from(entry.cost.additional_latency.as_nanos()).unwrap_or(i64::MAX);
                 let mut row = vec![
                     level.name.clone(),
                     schema.clone(),
-                    queue.to_string(),
+                    queue_index.to_string(),
                     at.to_string(),
                     flow.clone(),
                     arrived_at.to_string(),
-                    one.cost.seats.to_string(),
-                    one.cost.after.to_string(),
-                    duration::format(lingers),
-                    NEVER.to_owned(),
+                    entry.cost.seats.to_string(),
+                    entry.cost.final_seats.to_string(),
+                    duration::format(latency_nanos),
+                    ZERO_TIME.to_owned(),
                 ];
                 if details {
                     let version = api_version(&info.group, &info.version);
                     let RequestInfo { verb, path, namespace, name, resource, subresource, .. } = info;
-                    let reported = [user, verb, path, namespace, name, &version, resource, subresource];
-                    row.extend(reported.into_iter().cloned());
+                    let cells = [user, verb, path, namespace, name, &version, resource, subresource];
+                    row.extend(cells.into_iter().cloned());
                 }
                 row
             })
@@ -154,15 +154,15 @@ fn requests(LevelStatus { level, .. }: &LevelStatus, details: bool) -> Vec<Row> 
 /// Seat-seconds in upstream's format.
 fn seat_seconds(work: Work) -> String {
     /// Upstream counts in steps of ten nanoseconds.
-    const STEPS: Work = 100_000_000;
+    const STEPS_PER_SECOND: Work = 100_000_000;
     let steps = (work / 10).max(0);
-    format!("{}.{:08}ss", steps / STEPS, steps % STEPS)
+    format!("{}.{:08}ss", steps / STEPS_PER_SECOND, steps % STEPS_PER_SECOND)
 }
 
-fn page(header: &[&str], rows: Vec<Row>) -> Page {
+fn table_response(header: &[&str], rows: Vec<Row>) -> DocumentResponse {
     let mut all: Vec<Row> = vec![header.iter().map(ToString::to_string).collect()];
     all.extend(rows);
-    Page::Raw(RawResponse {
+    DocumentResponse::Raw(RawResponse {
         code: 200,
         content_type: "text/plain; charset=utf-8".to_owned(),
         headers: Vec::new(),
@@ -203,12 +203,15 @@ mod tests {
 
     use super::*;
     use crate::flowcontrol::deck::Deck;
-    use crate::flowcontrol::queues::Rule;
+    use crate::flowcontrol::queues::QueuingPolicy;
 
-    fn read(pages: &DebugEndpoints, page: &str, details: &str) -> Vec<Vec<String>> {
-        let info = RequestInfo::parse("GET", &format!("{PATH_PREFIX}{page}"), false, None);
+    fn read(endpoints: &DebugEndpoints, endpoint: &str, details: &str) -> Vec<Vec<String>> {
+        let info = RequestInfo::parse("GET", &format!("{PATH_PREFIX}{endpoint}"), false, None);
         let query = vec![("includeRequestDetails".to_owned(), details.to_owned())];
-        let Some(Page::Raw(response)) = pages.handle(&Request { info, query, ..Request::default() }) else { panic!() };
+        let Some(DocumentResponse::Raw(response)) = endpoints.handle(&Request { info, query, ..Request::default() })
+        else {
+            panic!()
+        };
         let Body::Full(body) = response.body else { panic!() };
         let text = String::from_utf8(body.to_vec()).unwrap();
         text.lines().map(|line| line.split(',').map(|cell| cell.trim().to_owned()).collect()).collect()
@@ -216,11 +219,11 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn dumps_levels_queues_and_waiting_requests() {
-        let level = Level::new("l", Rule::Queue(Deck::new(1, 1), 2), 1);
+        let level = Level::new("l", QueuingPolicy::Queue(Deck::new(1, 1), 2), 1);
         let control = FlowControl::new(Vec::new());
         control.inner.levels.store(Arc::new(vec![LevelStatus { level: level.clone(), quiescing: false }]));
-        let pages = DebugEndpoints(control);
-        let until = Instant::now() + Duration::from_secs(9);
+        let endpoints = DebugEndpoints(control);
+        let deadline = Instant::now() + Duration::from_secs(9);
         let info = RequestInfo::parse("GET", "/apis/apps/v1/namespaces/a/deployments", false, None);
         let request = || WaitingRequest {
             schema: "s".to_owned(),
@@ -229,21 +232,21 @@ mod tests {
             info: info.clone(),
             arrived_at: jiff::Timestamp::UNIX_EPOCH,
         };
-        let _seat = level.acquire_seats(0, Cost::seats(1), until, request, || ()).await.unwrap();
-        let mut gone = Box::pin(level.acquire_seats(0, Cost::seats(1), until, request, || ()));
-        assert!(poll!(&mut gone).is_pending());
-        drop(gone);
-        let mut waits = pin!(level.acquire_seats(0, Cost::seats(1), until, request, || ()));
-        assert!(poll!(&mut waits).is_pending());
-        let levels = read(&pages, "dump_priority_levels", "");
-        assert_eq!(levels[0], LEVELS);
+        let _seat = level.acquire_seats(0, Cost::seats(1), deadline, request, || ()).await.unwrap();
+        let mut cancelled = Box::pin(level.acquire_seats(0, Cost::seats(1), deadline, request, || ()));
+        assert!(poll!(&mut cancelled).is_pending());
+        drop(cancelled);
+        let mut waiting = pin!(level.acquire_seats(0, Cost::seats(1), deadline, request, || ()));
+        assert!(poll!(&mut waiting).is_pending());
+        let levels = read(&endpoints, "dump_priority_levels", "");
+        assert_eq!(levels[0], LEVEL_COLUMNS);
         assert_eq!(levels[1], ["l", "1", "false", "false", "1", "1", "1", "0", "0", "1"]);
-        let queues = read(&pages, "dump_queues", "");
+        let queues = read(&endpoints, "dump_queues", "");
         assert_eq!((queues.len(), &queues[1][..5]), (2, &["l", "0", "1", "1", "1"].map(str::to_owned)[..]));
         assert_eq!(queues[1][8], "0.00300000ss");
-        let requests = read(&pages, "dump_requests", "");
-        assert_eq!(requests[1], ["l", "s", "0", "0", "f", "1970-01-01T00:00:00Z", "1", "0", "0s", NEVER]);
-        let details = read(&pages, "dump_requests", "1");
+        let requests = read(&endpoints, "dump_requests", "");
+        assert_eq!(requests[1], ["l", "s", "0", "0", "f", "1970-01-01T00:00:00Z", "1", "0", "0s", ZERO_TIME]);
+        let details = read(&endpoints, "dump_requests", "1");
         assert_eq!(details[0].len(), 18);
         assert_eq!(
             details[1][10..],

@@ -9,7 +9,7 @@ const MAX_HAND_SIZE: usize = 15;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Deck {
     size: usize,
-    hand: usize,
+    hand_size: usize,
 }
 
 /// The queues of one flow.
@@ -22,10 +22,10 @@ pub(super) struct Hand {
 // === impl Deck ===
 
 impl Deck {
-    /// A deck of `size` queues, of which each flow gets `hand`.
-    pub(super) fn new(size: usize, hand: usize) -> Self {
+    /// A deck of `size` queues, of which each flow gets `hand_size`.
+    pub(super) fn new(size: usize, hand_size: usize) -> Self {
         let size = size.max(1);
-        Self { size, hand: hand.clamp(1, size.min(MAX_HAND_SIZE)) }
+        Self { size, hand_size: hand_size.clamp(1, size.min(MAX_HAND_SIZE)) }
     }
 
     /// The number of queues.
@@ -35,20 +35,20 @@ impl Deck {
 
     /// The hand for a hash: distinct queues, with every set of them equally likely.
     pub(super) fn deal(self, mut hash: u64) -> Hand {
-        let mut rests = [0; MAX_HAND_SIZE];
-        for (dealt, rest) in rests.iter_mut().enumerate().take(self.hand) {
-            let left = (self.size - dealt) as u64;
-            *rest = (hash % left) as usize;
-            hash /= left;
+        let mut remainders = [0; MAX_HAND_SIZE];
+        for (dealt, remainder) in remainders.iter_mut().enumerate().take(self.hand_size) {
+            let remaining = (self.size - dealt) as u64;
+            *remainder = (hash % remaining) as usize;
+            hash /= remaining;
         }
-        let mut cards = rests;
-        for (dealt, card) in cards.iter_mut().enumerate().take(self.hand) {
+        let mut cards = remainders;
+        for (dealt, card) in cards.iter_mut().enumerate().take(self.hand_size) {
             // Each remainder indexes only the cards that were not yet dealt.
-            for before in rests[..dealt].iter().rev() {
-                *card += usize::from(*card >= *before);
+            for earlier in remainders[..dealt].iter().rev() {
+                *card += usize::from(*card >= *earlier);
             }
         }
-        Hand { cards, len: self.hand }
+        Hand { cards, len: self.hand_size }
     }
 }
 
@@ -56,7 +56,7 @@ impl Deck {
 
 impl Hand {
     /// The queues, starting at index `first` and wrapping around.
-    pub(super) fn from(&self, first: usize) -> impl Iterator<Item = usize> {
+    pub(super) fn iter_from(&self, first: usize) -> impl Iterator<Item = usize> {
         (0..self.len).map(move |step| self.cards[(first + step) % self.len])
     }
 }
@@ -71,10 +71,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_hand_has_different_cards(hash: u64, size in 1usize..600, hand in 1usize..=MAX_HAND_SIZE) {
-            let hand = hand.min(size);
-            let dealt: BTreeSet<usize> = Deck::new(size, hand).deal(hash).from(0).collect();
-            prop_assert_eq!(dealt.len(), hand);
+        fn hand_has_distinct_cards(hash: u64, size in 1usize..600, hand_size in 1usize..=MAX_HAND_SIZE) {
+            let hand_size = hand_size.min(size);
+            let dealt: BTreeSet<usize> = Deck::new(size, hand_size).deal(hash).iter_from(0).collect();
+            prop_assert_eq!(dealt.len(), hand_size);
             prop_assert!(dealt.iter().all(|card| *card < size));
         }
     }
@@ -85,7 +85,7 @@ mod tests {
         let deck = Deck::new(20, 3);
         let mut seen: BTreeMap<Vec<usize>, usize> = BTreeMap::new();
         for hash in 0..20 * 19 * 18 {
-            let mut hand: Vec<usize> = deck.deal(hash).from(0).collect();
+            let mut hand: Vec<usize> = deck.deal(hash).iter_from(0).collect();
             hand.sort_unstable();
             *seen.entry(hand).or_default() += 1;
         }

@@ -8,28 +8,28 @@ const SMOOTHING: f64 = 0.977;
 /// Integrates seat demand over time, for its mean and standard deviation.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Demand {
-    since: Duration,
-    at: Duration,
+    period_start: Duration,
+    updated_at: Duration,
     seats: f64,
-    most: f64,
+    max_seats: f64,
     /// The integrals of the seats and of their square.
     sums: (f64, f64),
 }
 
 /// The demand of a period.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Period {
+pub(super) struct PeriodStats {
     /// Whether any time passed.
-    pub(super) lasted: bool,
-    pub(super) most: f64,
+    pub(super) has_duration: bool,
+    pub(super) max_seats: f64,
     pub(super) mean: f64,
     pub(super) deviation: f64,
 }
 
 /// The state carried from one period to the next.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Smoothed {
-    pub(super) most: usize,
+pub(super) struct SmoothedDemand {
+    pub(super) max_seats: usize,
     pub(super) mean: f64,
     pub(super) deviation: f64,
     /// Rises with the demand immediately and decays slowly.
@@ -41,36 +41,47 @@ pub(super) struct Smoothed {
 impl Demand {
     /// Sets the demand from `now` on.
     pub(super) fn set(&mut self, now: Duration, seats: usize) {
-        self.pass(now);
+        self.advance(now);
         self.seats = seats as f64;
-        self.most = self.most.max(self.seats);
+        self.max_seats = self.max_seats.max(self.seats);
     }
 
-    fn pass(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.at).as_secs_f64();
-        self.sums.0 += self.seats * passed;
-        self.sums.1 += self.seats * self.seats * passed;
-        self.at = self.at.max(now);
+    fn advance(&mut self, now: Duration) {
+        let elapsed = now.saturating_sub(self.updated_at).as_secs_f64();
+        self.sums.0 += self.seats * elapsed;
+        self.sums.1 += self.seats * self.seats * elapsed;
+        self.updated_at = self.updated_at.max(now);
     }
 
     /// Ends a period and begins the next.
-    pub(super) fn end(&mut self, now: Duration) -> Period {
-        self.pass(now);
-        let lasted = self.at.saturating_sub(self.since).as_secs_f64();
-        let mean = if lasted > 0.0 { self.sums.0 / lasted } else { 0.0 };
-        let variance = if lasted > 0.0 { self.sums.1 / lasted - mean * mean } else { 0.0 };
-        let period = Period { lasted: lasted > 0.0, most: self.most, mean, deviation: variance.max(0.0).sqrt() };
-        *self = Self { since: self.at, at: self.at, seats: self.seats, most: self.seats, sums: (0.0, 0.0) };
+    pub(super) fn end_period(&mut self, now: Duration) -> PeriodStats {
+        self.advance(now);
+        let seconds = self.updated_at.saturating_sub(self.period_start).as_secs_f64();
+        let mean = if seconds > 0.0 { self.sums.0 / seconds } else { 0.0 };
+        let variance = if seconds > 0.0 { self.sums.1 / seconds - mean * mean } else { 0.0 };
+        let period = PeriodStats {
+            has_duration: seconds > 0.0,
+            max_seats: self.max_seats,
+            mean,
+            deviation: variance.max(0.0).sqrt(),
+        };
+        *self = Self {
+            period_start: self.updated_at,
+            updated_at: self.updated_at,
+            seats: self.seats,
+            max_seats: self.seats,
+            sums: (0.0, 0.0),
+        };
         period
     }
 }
 
-// === impl Smoothed ===
+// === impl SmoothedDemand ===
 
-impl Smoothed {
-    pub(super) fn add(&mut self, period: Period) {
-        self.most = period.most.round() as usize;
-        if period.lasted {
+impl SmoothedDemand {
+    pub(super) fn add(&mut self, period: PeriodStats) {
+        self.max_seats = period.max_seats.round() as usize;
+        if period.has_duration {
             (self.mean, self.deviation) = (period.mean, period.deviation);
             let envelope = period.mean + period.deviation;
             self.smoothed = envelope.max(SMOOTHING * self.smoothed + (1.0 - SMOOTHING) * envelope);
@@ -84,23 +95,26 @@ mod tests {
 
     #[test]
     fn period_statistics_are_time_weighted() {
-        let at = Duration::from_secs;
+        let secs = Duration::from_secs;
         let mut demand = Demand::default();
-        demand.set(at(0), 2);
-        demand.set(at(3), 6);
+        demand.set(secs(0), 2);
+        demand.set(secs(3), 6);
         // Three seconds of 2 and one of 6: the mean is 3, the mean square of the difference 3.
-        let period = demand.end(at(4));
-        assert_eq!((period.most, period.mean), (6.0, 3.0));
+        let period = demand.end_period(secs(4));
+        assert_eq!((period.max_seats, period.mean), (6.0, 3.0));
         assert!((period.deviation - 3f64.sqrt()).abs() < 1e-9, "{period:?}");
         // The next period starts with the current demand.
-        assert_eq!(demand.end(at(5)), Period { lasted: true, most: 6.0, mean: 6.0, deviation: 0.0 });
-        assert!(!demand.end(at(5)).lasted);
+        assert_eq!(
+            demand.end_period(secs(5)),
+            PeriodStats { has_duration: true, max_seats: 6.0, mean: 6.0, deviation: 0.0 }
+        );
+        assert!(!demand.end_period(secs(5)).has_duration);
     }
 
     #[test]
     fn demand_decays_slowly() {
-        let mut smoothed = Smoothed::default();
-        let period = |mean: f64| Period { lasted: true, most: mean, mean, deviation: 0.0 };
+        let mut smoothed = SmoothedDemand::default();
+        let period = |mean: f64| PeriodStats { has_duration: true, max_seats: mean, mean, deviation: 0.0 };
         smoothed.add(period(100.0));
         assert_eq!(smoothed.smoothed, 100.0);
         // Thirty periods of ten seconds.

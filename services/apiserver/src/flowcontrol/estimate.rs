@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::queue::Cost;
 use crate::contract::Request;
-use crate::input::options::flag;
+use crate::input::options::bool_param;
 
 /// The maximum seats for a list and for a write.
 const MAX_LIST_SEATS: usize = 100;
@@ -25,8 +25,8 @@ pub(super) struct StorageStats {
     pub(super) bytes: usize,
 }
 
-/// A request's cost, capped at `max` seats (`None`: the level sets no limit). `storage_stats` returns `None` for an unknown
-/// resource.
+/// A request's cost, capped at `max` seats (`None`: the level sets no limit). `storage_stats` returns `None` for an
+/// unknown resource.
 pub(super) fn cost(
     request: &Request,
     max: Option<usize>,
@@ -34,23 +34,23 @@ pub(super) fn cost(
     watchers: impl FnOnce() -> usize,
 ) -> Cost {
     let info = &request.info;
-    let at_most = |limit: usize| max.unwrap_or(limit).min(limit);
+    let capped = |limit: usize| max.unwrap_or(limit).min(limit);
     match info.verb.as_str() {
-        "list" | "watch" => list(request, at_most(MAX_LIST_SEATS), storage_stats),
+        "list" | "watch" => list_cost(request, capped(MAX_LIST_SEATS), storage_stats),
         "create" | "update" | "patch" | "delete" if info.is_resource => {
             // Tokens cannot be watched.
-            let token = info.resource == "serviceaccounts" && info.subresource == "token";
-            if token { Cost::seats(1) } else { write(watchers(), at_most(MAX_WRITE_SEATS)) }
+            let is_token = info.resource == "serviceaccounts" && info.subresource == "token";
+            if is_token { Cost::seats(1) } else { write_cost(watchers(), capped(MAX_WRITE_SEATS)) }
         }
         _ => Cost::seats(1),
     }
 }
 
-fn list(request: &Request, max: usize, storage_stats: impl FnOnce() -> Option<StorageStats>) -> Cost {
+fn list_cost(request: &Request, max: usize, storage_stats: impl FnOnce() -> Option<StorageStats>) -> Cost {
     let text = |name: &str| request.param(name).unwrap_or_default();
-    let (revision, matching) = (text("resourceVersion"), text("resourceVersionMatch"));
+    let (revision, revision_match) = (text("resourceVersion"), text("resourceVersionMatch"));
     let watch = request.info.verb == "watch";
-    if watch && !flag(request, "sendInitialEvents").unwrap_or(false) && !matches!(revision, "" | "0") {
+    if watch && !bool_param(request, "sendInitialEvents").unwrap_or(false) && !matches!(revision, "" | "0") {
         return Cost::seats(1);
     }
     let limit = match text("limit") {
@@ -62,33 +62,33 @@ fn list(request: &Request, max: usize, storage_stats: impl FnOnce() -> Option<St
     };
     let Some(StorageStats { objects, bytes }) = storage_stats() else { return Cost::seats(1) };
     let cached = watch
-        || match matching {
+        || match revision_match {
             "NotOlderThan" => true,
             "" => text("continue").is_empty() && (limit == 0 || matches!(revision, "" | "0")),
             _ => false,
         };
     let page = if limit > 0 { limit.min(objects) } else { objects };
-    let selects = !text("fieldSelector").is_empty() || !text("labelSelector").is_empty();
-    let held = if !request.info.name.is_empty() {
+    let has_selector = !text("fieldSelector").is_empty() || !text("labelSelector").is_empty();
+    let loaded = if !request.info.name.is_empty() {
         1
-    } else if selects && !cached {
+    } else if has_selector && !cached {
         page.max(objects / 2)
     } else {
         page
     };
-    let bytes = held * (bytes / objects.max(1));
+    let bytes = loaded * (bytes / objects.max(1));
     let bytes = if cached { bytes.min(MAX_BUFFERED_BYTES) } else { bytes };
     Cost::seats(bytes.div_ceil(BYTES_PER_SEAT).clamp(1, max.max(1)))
 }
 
 /// Notifying watchers takes extra seats after the response. With fewer seats it takes longer.
-fn write(watchers: usize, max: usize) -> Cost {
+fn write_cost(watchers: usize, max: usize) -> Cost {
     if watchers < WATCHERS_PER_SEAT {
         return Cost::seats(1);
     }
     let seats = watchers.div_ceil(WATCHERS_PER_SEAT);
-    let after = seats.min(max.max(1));
-    Cost { seats: 1, after, lingers: NOTIFY_DURATION.mul_f64(seats as f64 / after as f64) }
+    let final_seats = seats.min(max.max(1));
+    Cost { seats: 1, final_seats, additional_latency: NOTIFY_DURATION.mul_f64(seats as f64 / final_seats as f64) }
 }
 
 #[cfg(test)]
@@ -99,9 +99,9 @@ mod tests {
     fn request(method: &str, path: &str, query: &str) -> Request {
         let query: Vec<(String, String)> = url::form_urlencoded::parse(query.as_bytes()).into_owned().collect();
         let mut request = Request { query, ..Request::default() };
-        let watching = request.param("watch").is_some();
-        let pinned = request.pinned_name();
-        request.info = RequestInfo::parse(method, path, watching, pinned.as_deref());
+        let is_watch = request.param("watch").is_some();
+        let selected_name = request.selected_name();
+        request.info = RequestInfo::parse(method, path, is_watch, selected_name.as_deref());
         request
     }
 
@@ -143,10 +143,10 @@ mod tests {
     #[test]
     fn write_cost_follows_watcher_count() {
         let foos = "/apis/foo.bar/v1/foos";
-        for (watchers, max, after, lingers) in
+        for (watchers, max, final_seats, latency_ms) in
             [(0, 10, 0, 0), (5, 10, 0, 0), (29, 10, 3, 5), (199, 10, 10, 10), (100, 5, 5, 10), (1000, 20, 10, 50)]
         {
-            let expected = Cost { seats: 1, after, lingers: Duration::from_millis(lingers) };
+            let expected = Cost { seats: 1, final_seats, additional_latency: Duration::from_millis(latency_ms) };
             for (method, path) in [("POST", foos.to_owned()), ("DELETE", format!("{foos}/f"))] {
                 let cost = cost(&request(method, &path, ""), Some(max), || None, || watchers);
                 assert_eq!(cost, expected, "{watchers} watchers, {method}");

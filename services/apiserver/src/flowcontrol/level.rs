@@ -10,19 +10,19 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::demand::Period;
+use super::demand::PeriodStats;
 use super::queue::Cost;
-use super::queues::{Arrival, Queues, Rule, Seat, Ticket, Waiter};
-use super::retry::Retry;
+use super::queues::{Arrival, Queues, QueuingPolicy, Seat, Ticket, Waiter};
+use super::retry::RetryAfter;
 use crate::contract::RequestInfo;
 
 /// The queues and seats of a priority level, which survive changes to its object.
 pub(super) struct Level {
     /// Its object's name.
     pub(super) name: String,
-    counted: Counters,
+    counters: Counters,
     /// Computes Retry-After for rejected requests.
-    retry: Retry,
+    retry: RetryAfter,
     state: Mutex<State>,
     started: Instant,
     /// The runtime for timers. A request may be dropped on a thread whose own runtime is shutting down.
@@ -33,12 +33,12 @@ pub(super) struct Level {
 #[derive(Default)]
 struct Counters {
     /// Requests that were dispatched, immediately or after waiting.
-    served: AtomicUsize,
+    dispatched: AtomicUsize,
     rejected: AtomicUsize,
     /// Requests that were queued, and of these, those that were dispatched and those that timed out.
     queued: AtomicUsize,
-    called: AtomicUsize,
-    late: AtomicUsize,
+    dequeued: AtomicUsize,
+    timed_out: AtomicUsize,
 }
 
 /// A waiting request, as shown by the debug endpoints.
@@ -75,14 +75,14 @@ pub(super) enum RejectReason {
 }
 
 /// A queued request. Dropping it leaves the queue and returns any seat that was just assigned.
-struct Waiting<'l> {
+struct QueuedRequest<'l> {
     level: &'l Arc<Level>,
     ticket: Ticket,
     seat: oneshot::Receiver<Seat>,
 }
 
 impl Waiter for WaitHandle {
-    fn seated(self, seat: Seat) {
+    fn on_dispatch(self, seat: Seat) {
         // A request that stopped waiting has already removed its ticket, under the same lock.
         let _ = self.seat.send(seat);
     }
@@ -105,11 +105,11 @@ impl RejectReason {
 
 impl Level {
     /// A level with these seats. Must be called within the runtime that lives as long as the server.
-    pub(super) fn new(name: &str, rule: Rule, seats: usize) -> Arc<Self> {
+    pub(super) fn new(name: &str, rule: QueuingPolicy, seats: usize) -> Arc<Self> {
         Arc::new(Self {
             name: name.to_owned(),
-            counted: Counters::default(),
-            retry: Retry::default(),
+            counters: Counters::default(),
+            retry: RetryAfter::default(),
             state: Mutex::new(State { queues: Queues::new(rule, seats), timer_set: false }),
             started: Instant::now(),
             runtime: Handle::current(),
@@ -117,8 +117,8 @@ impl Level {
     }
 
     /// Updates the queuing rule and the seat limit.
-    pub(super) fn configure(self: &Arc<Self>, rule: Rule, seats: usize) {
-        self.with(|queues, now| queues.configure(now, rule, seats));
+    pub(super) fn configure(self: &Arc<Self>, rule: QueuingPolicy, seats: usize) {
+        self.with_queues(|queues, now| queues.configure(now, rule, seats));
     }
 
     /// Whether it has no requests.
@@ -127,40 +127,40 @@ impl Level {
     }
 
     /// Inspects its queues.
-    pub(super) fn inspect<R>(&self, see: impl FnOnce(&Queues<WaitHandle>) -> R) -> R {
-        see(&self.state.lock().queues)
+    pub(super) fn inspect<R>(&self, f: impl FnOnce(&Queues<WaitHandle>) -> R) -> R {
+        f(&self.state.lock().queues)
     }
 
     /// The numbers of dispatched, rejected, timed-out and cancelled requests, given that `waiting` are still queued.
-    pub(super) fn tally(&self, waiting: usize) -> [usize; 4] {
-        let Counters { served, rejected, queued, called, late } = &self.counted;
-        let [served, rejected, queued, called, late] =
-            [served, rejected, queued, called, late].map(|count| count.load(Ordering::Relaxed));
-        [served, rejected, late, queued.saturating_sub(called + late + waiting)]
+    pub(super) fn request_counts(&self, waiting: usize) -> [usize; 4] {
+        let Counters { dispatched, rejected, queued, dequeued, timed_out } = &self.counters;
+        let [dispatched, rejected, queued, dequeued, timed_out] =
+            [dispatched, rejected, queued, dequeued, timed_out].map(|increment| increment.load(Ordering::Relaxed));
+        [dispatched, rejected, timed_out, queued.saturating_sub(dequeued + timed_out + waiting)]
     }
 
     /// Its demand since the previous call.
-    pub(super) fn demand(self: &Arc<Self>) -> Period {
-        self.with(|queues, now| queues.demand(now))
+    pub(super) fn take_demand(self: &Arc<Self>) -> PeriodStats {
+        self.with_queues(|queues, now| queues.take_demand(now))
     }
 
     /// Records a rejection and returns the Retry-After in seconds.
-    pub(super) fn rejected(&self) -> i32 {
-        self.retry.rejected(i64::try_from(self.started.elapsed().as_secs()).unwrap_or(i64::MAX))
+    pub(super) fn record_rejection(&self) -> i32 {
+        self.retry.record_rejection(i64::try_from(self.started.elapsed().as_secs()).unwrap_or(i64::MAX))
     }
 
-    /// Acquires a seat, waiting no longer than `until`, and returns it with the wait time. `request` and `waits` are
-    /// called if the request has to wait, and their results are held while it does.
+    /// Acquires a seat, waiting no longer than `deadline`, and returns it with the wait time. `request` and `on_wait`
+    /// are called if the request has to wait, and their results are held while it does.
     pub(super) async fn acquire_seats<W>(
         self: &Arc<Self>,
         hash: u64,
         cost: Cost,
-        until: Instant,
+        deadline: Instant,
         request: impl FnOnce() -> WaitingRequest,
-        waits: impl FnOnce() -> W,
+        on_wait: impl FnOnce() -> W,
     ) -> Result<(Seat, Duration), RejectReason> {
         let (mut seat, mut arrived_at) = (None, Duration::ZERO);
-        let arrival = self.with(|queues, now| {
+        let arrival = self.with_queues(|queues, now| {
             arrived_at = now;
             queues.arrive(now, hash, cost, || {
                 let (sender, receiver) = oneshot::channel();
@@ -168,32 +168,32 @@ impl Level {
                 WaitHandle { request: request(), seat: sender }
             })
         });
-        let count = |what: &AtomicUsize| _ = what.fetch_add(1, Ordering::Relaxed);
-        let counted = &self.counted;
+        let increment = |counter: &AtomicUsize| _ = counter.fetch_add(1, Ordering::Relaxed);
+        let counters = &self.counters;
         match (arrival, seat) {
-            (Arrival::Seated(seat), _) => {
-                count(&counted.served);
+            (Arrival::Dispatched(seat), _) => {
+                increment(&counters.dispatched);
                 Ok((seat, Duration::ZERO))
             }
-            (Arrival::Waits(ticket), Some(seat)) => {
-                count(&counted.queued);
-                let _waits = waits();
-                let mut waiting = Waiting { level: self, ticket, seat };
-                match timeout_at(until, &mut waiting.seat).await {
+            (Arrival::Queued(ticket), Some(seat)) => {
+                increment(&counters.queued);
+                let _wait_guard = on_wait();
+                let mut waiting = QueuedRequest { level: self, ticket, seat };
+                match timeout_at(deadline, &mut waiting.seat).await {
                     Ok(Ok(seat)) => {
-                        count(&counted.called);
-                        count(&counted.served);
-                        Ok((seat, seat.since().saturating_sub(arrived_at)))
+                        increment(&counters.dequeued);
+                        increment(&counters.dispatched);
+                        Ok((seat, seat.started_at().saturating_sub(arrived_at)))
                     }
                     _ => {
-                        count(&counted.late);
+                        increment(&counters.timed_out);
                         Err(RejectReason::TimeOut)
                     }
                 }
             }
             (arrival, _) => {
-                count(&counted.rejected);
-                Err(if matches!(arrival, Arrival::Full) {
+                increment(&counters.rejected);
+                Err(if matches!(arrival, Arrival::QueueFull) {
                     RejectReason::QueueFull
                 } else {
                     RejectReason::ConcurrencyLimit
@@ -204,32 +204,32 @@ impl Level {
 
     /// Releases a seat and returns how long it was held.
     pub(super) fn release_seat(self: &Arc<Self>, seat: Seat) -> Duration {
-        self.with(|queues, now| {
+        self.with_queues(|queues, now| {
             queues.finish(now, seat);
-            now.saturating_sub(seat.since())
+            now.saturating_sub(seat.started_at())
         })
     }
 
     /// Operates on the queues, and sets a timer if a request is waiting for lingering seats.
-    fn with<R>(self: &Arc<Self>, act: impl FnOnce(&mut Queues<WaitHandle>, Duration) -> R) -> R {
+    fn with_queues<R>(self: &Arc<Self>, f: impl FnOnce(&mut Queues<WaitHandle>, Duration) -> R) -> R {
         let mut state = self.state.lock();
-        let result = act(&mut state.queues, self.started.elapsed());
-        let alarm = state.queues.alarm().filter(|_| !state.timer_set);
-        state.timer_set |= alarm.is_some();
+        let result = f(&mut state.queues, self.started.elapsed());
+        let expiry = state.queues.next_expiry().filter(|_| !state.timer_set);
+        state.timer_set |= expiry.is_some();
         drop(state);
-        if let Some(alarm) = alarm {
-            self.runtime.spawn(self.clone().run_timer(alarm));
+        if let Some(expiry) = expiry {
+            self.runtime.spawn(self.clone().run_timer(expiry));
         }
         result
     }
 
-    async fn run_timer(self: Arc<Self>, mut alarm: Duration) {
+    async fn run_timer(self: Arc<Self>, mut expiry: Duration) {
         loop {
-            sleep_until(self.started + alarm).await;
+            sleep_until(self.started + expiry).await;
             let mut state = self.state.lock();
             state.queues.tick(self.started.elapsed());
-            match state.queues.alarm() {
-                Some(next) => alarm = next,
+            match state.queues.next_expiry() {
+                Some(next) => expiry = next,
                 None => {
                     state.timer_set = false;
                     return;
@@ -239,12 +239,12 @@ impl Level {
     }
 }
 
-// === impl Waiting ===
+// === impl QueuedRequest ===
 
-impl Drop for Waiting<'_> {
+impl Drop for QueuedRequest<'_> {
     fn drop(&mut self) {
         let Self { level, ticket, seat } = self;
-        if !level.with(|queues, now| queues.leave(now, *ticket))
+        if !level.with_queues(|queues, now| queues.cancel(now, *ticket))
             && let Ok(seat) = seat.try_recv()
         {
             level.release_seat(seat);
@@ -261,15 +261,15 @@ mod tests {
     use super::*;
     use crate::flowcontrol::deck::Deck;
 
-    const ONE: Cost = Cost::seats(1);
+    const ONE_SEAT: Cost = Cost::seats(1);
 
     fn level(seats: usize) -> Arc<Level> {
-        Level::new("l", Rule::Queue(Deck::new(4, 1), 2), seats)
+        Level::new("l", QueuingPolicy::Queue(Deck::new(4, 1), 2), seats)
     }
 
     async fn acquire_seats(level: &Arc<Level>, timeout: u64) -> Result<Seat, RejectReason> {
         let seat = level
-            .acquire_seats(0, ONE, Instant::now() + Duration::from_secs(timeout), WaitingRequest::default, || ())
+            .acquire_seats(0, ONE_SEAT, Instant::now() + Duration::from_secs(timeout), WaitingRequest::default, || ())
             .await;
         seat.map(|(seat, _)| seat)
     }
@@ -292,7 +292,7 @@ mod tests {
         let (mut first, mut second) = (pin!(acquire_seats(&level, 9)), pin!(acquire_seats(&level, 9)));
         assert!(poll!(&mut first).is_pending() && poll!(&mut second).is_pending());
         assert_eq!(acquire_seats(&level, 9).await.unwrap_err(), RejectReason::QueueFull);
-        let strict = Level::new("s", Rule::Reject, 1);
+        let strict = Level::new("s", QueuingPolicy::Reject, 1);
         let _seat = acquire_seats(&strict, 0).await.unwrap();
         assert_eq!(acquire_seats(&strict, 9).await.unwrap_err(), RejectReason::ConcurrencyLimit);
     }
@@ -301,16 +301,16 @@ mod tests {
     async fn cancelled_request_releases_its_slot() {
         let level = level(1);
         let seat = acquire_seats(&level, 0).await.unwrap();
-        let mut gone = Box::pin(acquire_seats(&level, 60));
-        let mut given = Box::pin(acquire_seats(&level, 60));
+        let mut cancelled = Box::pin(acquire_seats(&level, 60));
+        let mut assigned = Box::pin(acquire_seats(&level, 60));
         let mut last = pin!(acquire_seats(&level, 60));
-        assert!(poll!(&mut gone).is_pending() && poll!(&mut given).is_pending());
+        assert!(poll!(&mut cancelled).is_pending() && poll!(&mut assigned).is_pending());
         // This request stops waiting, so the next one is served.
-        drop(gone);
+        drop(cancelled);
         assert!(poll!(&mut last).is_pending());
         level.release_seat(seat);
         // This request was assigned a seat but never received it.
-        drop(given);
+        drop(assigned);
         let seat = last.await.unwrap();
         level.release_seat(seat);
         assert!(level.is_idle());
@@ -319,7 +319,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn lingering_seats_are_released_on_time() {
         let level = level(1);
-        let cost = Cost { seats: 1, after: 1, lingers: Duration::from_secs(2) };
+        let cost = Cost { seats: 1, final_seats: 1, additional_latency: Duration::from_secs(2) };
         let started = Instant::now();
         let (seat, _) = level.acquire_seats(0, cost, started, WaitingRequest::default, || ()).await.unwrap();
         level.release_seat(seat);

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::borrowing::{Bounds, divide};
+use super::borrowing::{Bounds, allocate_seats};
 use super::debug::LevelStatus;
-use super::demand::Smoothed;
+use super::demand::SmoothedDemand;
 use super::level::Level;
 use super::specs::{LevelSpec, Object};
 
@@ -21,15 +21,15 @@ pub(super) struct LevelSeats {
     pub(super) level: Arc<Level>,
     pub(super) object: Object<LevelSpec>,
     /// Whether the object still exists. If not, the level remains until its last request finishes.
-    wanted: bool,
+    exists: bool,
     /// The nominal seats, from its shares.
     pub(super) nominal: usize,
     /// The seats when it lends all that it may, and when it borrows all that it may.
     min_seats: usize,
-    most: usize,
+    max_seats: usize,
     /// The current seats; `None` before the first allocation.
     current: Option<usize>,
-    demand: Smoothed,
+    demand: SmoothedDemand,
 }
 
 // === impl Levels ===
@@ -45,66 +45,64 @@ impl Levels {
 
     /// All levels sorted by name, for the debug endpoints.
     pub(super) fn statuses(&self) -> Vec<LevelStatus> {
-        self.levels
-            .values()
-            .map(|levels| LevelStatus { level: levels.level.clone(), quiescing: !levels.wanted })
-            .collect()
+        self.levels.values().map(|entry| LevelStatus { level: entry.level.clone(), quiescing: !entry.exists }).collect()
     }
 
     /// Whether any removed levels are still draining.
     pub(super) fn has_quiescing(&self) -> bool {
-        self.levels.values().any(|levels| !levels.wanted)
+        self.levels.values().any(|entry| !entry.exists)
     }
 
     /// Replaces the set of levels.
     pub(super) fn set(&mut self, objects: Vec<Object<LevelSpec>>) {
-        self.levels.values_mut().for_each(|levels| levels.wanted = false);
+        self.levels.values_mut().for_each(|entry| entry.exists = false);
         for object in objects {
             match self.levels.get_mut(&object.name) {
-                Some(levels) => (levels.object, levels.wanted) = (object, true),
+                Some(entry) => (entry.object, entry.exists) = (object, true),
                 None => _ = self.levels.insert(object.name.clone(), LevelSeats::new(object)),
             }
         }
-        self.levels.retain(|_, levels| levels.wanted || !levels.level.is_idle());
-        let shares = |levels: &LevelSeats| f64::from(levels.object.spec.shares().nominal_concurrency_shares);
-        let all: f64 = self.levels.values().map(shares).sum();
-        for levels in self.levels.values_mut() {
-            let part = if all > 0.0 { shares(levels) / all } else { 0.0 };
-            levels.share(self.seats, part);
+        self.levels.retain(|_, entry| entry.exists || !entry.level.is_idle());
+        let shares = |entry: &LevelSeats| f64::from(entry.object.spec.shares().nominal_concurrency_shares);
+        let total_shares: f64 = self.levels.values().map(shares).sum();
+        for entry in self.levels.values_mut() {
+            let fraction = if total_shares > 0.0 { shares(entry) / total_shares } else { 0.0 };
+            entry.set_share(self.seats, fraction);
         }
         self.adjust();
     }
 
     /// Reallocates seats from idle levels to those that can use them.
     pub(super) fn adjust(&mut self) {
-        self.levels.values_mut().for_each(|levels| levels.demand.add(levels.level.demand()));
-        let all: usize = self.levels.values().map(|levels| levels.nominal).sum();
+        self.levels.values_mut().for_each(|entry| entry.demand.add(entry.level.take_demand()));
+        let total_seats: usize = self.levels.values().map(|entry| entry.nominal).sum();
         let (exempt, limited): (Vec<_>, Vec<_>) =
-            self.levels.values_mut().partition(|levels| levels.object.spec.is_exempt());
-        let mut left = all as f64;
-        for levels in exempt {
-            let needed = levels.min_seats.max(levels.demand.most);
-            left -= needed as f64;
-            levels.give(needed, needed as f64);
+            self.levels.values_mut().partition(|entry| entry.object.spec.is_exempt());
+        let mut remaining = total_seats as f64;
+        for entry in exempt {
+            let needed = entry.min_seats.max(entry.demand.max_seats);
+            remaining -= needed as f64;
+            entry.set_seats(needed, needed as f64);
         }
-        let claims: Vec<Bounds> = limited.iter().map(|levels| levels.bounds()).collect();
-        let min_seats: f64 = limited.iter().map(|levels| levels.min_seats as f64).sum();
-        let needed: f64 = claims.iter().map(|bounds| bounds.min_seats).sum();
-        let divided = if left > needed { divide(all as f64, &claims) } else { None };
-        let fair = divided.as_ref().map_or(0.0, |(_, part)| *part);
-        metrics::gauge!("apiserver_flowcontrol_seat_fair_frac").set(fair);
-        for (index, (levels, bounds)) in limited.into_iter().zip(claims).enumerate() {
-            let own = levels.min_seats as f64;
-            let seats = match &divided {
+        let all_bounds: Vec<Bounds> = limited.iter().map(|entry| entry.bounds()).collect();
+        let min_seats: f64 = limited.iter().map(|entry| entry.min_seats as f64).sum();
+        let needed: f64 = all_bounds.iter().map(|bounds| bounds.min_seats).sum();
+        let allocation = if remaining > needed { allocate_seats(total_seats as f64, &all_bounds) } else { None };
+        let fair_fraction = allocation.as_ref().map_or(0.0, |(_, fraction)| *fraction);
+        metrics::gauge!("apiserver_flowcontrol_seat_fair_frac").set(fair_fraction);
+        for (index, (entry, bounds)) in limited.into_iter().zip(all_bounds).enumerate() {
+            let level_min = entry.min_seats as f64;
+            let seats = match &allocation {
                 Some((seats, _)) => seats[index].round(),
                 // The bounds cannot be satisfied, so keep the current seats.
-                None if left > needed => levels.current.unwrap_or(levels.nominal) as f64,
-                None if left > min_seats => {
-                    own + ((bounds.min_seats - own) * (left - min_seats) / (needed - min_seats)).round()
+                None if remaining > needed => entry.current.unwrap_or(entry.nominal) as f64,
+                None if remaining > min_seats => {
+                    level_min
+                        + ((bounds.min_seats - level_min) * (remaining - min_seats) / (needed - min_seats)).round()
                 }
-                None => own,
+                None => level_min,
             };
-            levels.give(seats as usize, bounds.target);
+            entry.set_seats(seats as usize, bounds.target);
         }
     }
 }
@@ -114,50 +112,50 @@ impl Levels {
 impl LevelSeats {
     fn new(object: Object<LevelSpec>) -> Self {
         Self {
-            level: Level::new(&object.name, object.spec.rule(), 0),
+            level: Level::new(&object.name, object.spec.queuing_policy(), 0),
             object,
-            wanted: true,
+            exists: true,
             nominal: 0,
             min_seats: 0,
-            most: 0,
+            max_seats: 0,
             current: None,
-            demand: Smoothed::default(),
+            demand: SmoothedDemand::default(),
         }
     }
 
     /// Computes the seats for a fraction of the server's total.
-    fn share(&mut self, server: usize, part: f64) {
+    fn set_share(&mut self, server_seats: usize, fraction: f64) {
         let shares = self.object.spec.shares();
-        self.nominal = (server as f64 * part).ceil() as usize;
+        self.nominal = (server_seats as f64 * fraction).ceil() as usize;
         let percent = |percent: u32| (self.nominal as f64 * f64::from(percent) / 100.0).round() as usize;
         let lendable = percent(shares.lendable_percent).min(self.nominal);
         self.min_seats = self.nominal - lendable;
-        self.most = self.nominal + shares.borrowing_limit_percent.map_or(server, percent);
+        self.max_seats = self.nominal + shares.borrowing_limit_percent.map_or(server_seats, percent);
         self.current.get_or_insert(self.nominal - lendable / 2);
-        self.report_metrics("nominal_limit_seats", self.nominal as f64);
-        self.report_metrics("lower_limit_seats", self.min_seats as f64);
-        self.report_metrics("upper_limit_seats", self.most as f64);
+        self.set_gauge("nominal_limit_seats", self.nominal as f64);
+        self.set_gauge("lower_limit_seats", self.min_seats as f64);
+        self.set_gauge("upper_limit_seats", self.max_seats as f64);
     }
 
     /// A level keeps its recent demand, up to its nominal seats.
     fn bounds(&self) -> Bounds {
-        let min_seats = self.min_seats.max(self.nominal.min(self.demand.most)) as f64;
-        Bounds { min_seats, most: self.most as f64, target: min_seats.max(self.demand.smoothed) }
+        let min_seats = self.min_seats.max(self.nominal.min(self.demand.max_seats)) as f64;
+        Bounds { min_seats, max_seats: self.max_seats as f64, target: min_seats.max(self.demand.smoothed) }
     }
 
-    fn give(&mut self, seats: usize, target: f64) {
+    fn set_seats(&mut self, seats: usize, target: f64) {
         self.current = Some(seats);
-        self.level.configure(self.object.spec.rule(), seats);
-        self.report_metrics("current_limit_seats", seats as f64);
-        self.report_metrics("target_seats", target);
-        self.report_metrics("demand_seats_high_watermark", self.demand.most as f64);
-        self.report_metrics("demand_seats_average", self.demand.mean);
-        self.report_metrics("demand_seats_stdev", self.demand.deviation);
-        self.report_metrics("demand_seats_smoothed", self.demand.smoothed);
+        self.level.configure(self.object.spec.queuing_policy(), seats);
+        self.set_gauge("current_limit_seats", seats as f64);
+        self.set_gauge("target_seats", target);
+        self.set_gauge("demand_seats_high_watermark", self.demand.max_seats as f64);
+        self.set_gauge("demand_seats_average", self.demand.mean);
+        self.set_gauge("demand_seats_stdev", self.demand.deviation);
+        self.set_gauge("demand_seats_smoothed", self.demand.smoothed);
     }
 
-    fn report_metrics(&self, what: &str, value: f64) {
-        let name = format!("apiserver_flowcontrol_{what}");
+    fn set_gauge(&self, suffix: &str, value: f64) {
+        let name = format!("apiserver_flowcontrol_{suffix}");
         metrics::gauge!(name, "priority_level" => self.object.name.clone()).set(value);
     }
 }
@@ -191,9 +189,9 @@ mod tests {
     /// gets 16, because of the other's lending limit or its own borrowing limit.
     #[tokio::test(start_paused = true)]
     async fn busy_levels_borrow_from_idle_ones() {
-        for terms in [[(50, 67), (33, 50)], [(50, 33), (67, 50)]] {
+        for limits in [[(50, 67), (33, 50)], [(50, 33), (67, 50)]] {
             let mut levels = Levels::new(24);
-            let [a, b] = terms.map(|(lendable, borrowing)| queuing(lendable, borrowing));
+            let [a, b] = limits.map(|(lendable, borrowing)| queuing(lendable, borrowing));
             levels.set(vec![level("a", &a), level("b", &b)]);
             assert_eq!(levels.levels.values().map(|entry| entry.nominal).collect::<Vec<_>>(), [12, 12]);
             // Requests without a seat wait, which counts as demand too.
@@ -203,8 +201,11 @@ mod tests {
                 for hash in 0..requests {
                     let level = level.clone();
                     waiting.push(tokio::spawn(async move {
-                        let until = Instant::now() + Duration::from_secs(3600);
-                        level.acquire_seats(hash, Cost::seats(1), until, WaitingRequest::default, || ()).await.is_ok()
+                        let deadline = Instant::now() + Duration::from_secs(3600);
+                        level
+                            .acquire_seats(hash, Cost::seats(1), deadline, WaitingRequest::default, || ())
+                            .await
+                            .is_ok()
                     }));
                 }
             }
@@ -214,7 +215,7 @@ mod tests {
             advance(Duration::from_secs(10)).await;
             levels.adjust();
             let current: Vec<_> = levels.levels.values().filter_map(|entry| entry.current).collect();
-            assert_eq!(current, [16, 8], "{terms:?}");
+            assert_eq!(current, [16, 8], "{limits:?}");
             waiting.into_iter().for_each(|task| task.abort());
         }
     }

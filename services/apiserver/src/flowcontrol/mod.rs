@@ -1,11 +1,11 @@
 //! API Priority and Fairness.
 //!
-//! FlowSchemas assign each request to a priority level and a flow. Each level has a share of the server's seats and divides
-//! it fairly among its flows. A request takes its seats before authorization and returns them when it finishes. If none are
-//! free it is queued, and it is rejected when the queue is full or the wait is too long.
+//! FlowSchemas assign each request to a priority level and a flow. Each level has a share of the server's seats and
+//! divides it fairly among its flows. A request takes its seats before authorization and returns them when it finishes.
+//! If none are free it is queued, and it is rejected when the queue is full or the wait is too long.
 //!
-//! Invariants: requests read the schemas as one immutable list, which only the [`controller`] replaces; a level's lock is never
-//! held across an await; a cancelled request leaves no seat or queue entry behind.
+//! Invariants: requests read the schemas as one immutable list, which only the [`controller`] replaces; a level's lock
+//! is never held across an await; a cancelled request leaves no seat or queue entry behind.
 
 pub(crate) mod bootstrap;
 mod borrowing;
@@ -35,14 +35,14 @@ use tokio::time::Instant;
 pub(crate) use controller::Controller;
 pub(crate) use debug::DebugEndpoints;
 pub(crate) use schema::{Schema, Seats};
-pub(crate) use watches::Watching;
+pub(crate) use watches::WatchGuard;
 
 use crate::cache::Cache;
 use crate::contract::{Request, RequestInfo, UserInfo};
 use debug::LevelStatus;
 use estimate::StorageStats;
 use queue::Cost;
-use watches::Watches;
+use watches::WatchTracker;
 
 /// Assigns seats to requests. Clones share the same state.
 #[derive(Clone)]
@@ -54,7 +54,7 @@ struct Inner {
     /// In matching order.
     schemas: ArcSwap<Vec<Arc<Schema>>>,
     levels: ArcSwap<Vec<LevelStatus>>,
-    watches: Arc<Watches>,
+    watches: Arc<WatchTracker>,
     /// Whether the configuration objects have been processed at least once.
     configured: AtomicBool,
 }
@@ -65,7 +65,7 @@ pub(crate) struct Flow {
     pub(crate) schema: Arc<Schema>,
     cost: Cost,
     /// The deadline for waiting in a queue.
-    until: Instant,
+    deadline: Instant,
 }
 
 // === impl FlowControl ===
@@ -86,26 +86,32 @@ impl FlowControl {
         self.inner.configured.load(Ordering::Relaxed)
     }
 
-    /// Classifies a request, which may wait no longer than `until`. Returns `None` only if there are no schemas, which
-    /// never happens.
-    pub(crate) fn flow(&self, request: &Request, user: &UserInfo, cache: &Cache, until: Instant) -> Option<Flow> {
-        let schema = self.schema(user, &request.info)?;
+    /// Classifies a request, which may wait no longer than `deadline`. Returns `None` only if there are no schemas,
+    /// which never happens.
+    pub(crate) fn classify(
+        &self,
+        request: &Request,
+        user: &UserInfo,
+        cache: &Cache,
+        deadline: Instant,
+    ) -> Option<Flow> {
+        let schema = self.matching_schema(user, &request.info)?;
         let cost = estimate::cost(
             request,
             schema.max_seats,
             || storage_stats(cache, &request.info),
             || self.inner.watches.affected(&request.info),
         );
-        Some(Flow { schema, cost, until })
+        Some(Flow { schema, cost, deadline })
     }
 
     /// Counts a watch for as long as the returned guard lives.
-    pub(crate) fn watching(&self, request: &Request) -> Option<Watching> {
-        self.inner.watches.begin(request)
+    pub(crate) fn register_watch(&self, request: &Request) -> Option<WatchGuard> {
+        self.inner.watches.register(request)
     }
 
     /// The first schema that matches the request. A catch-all schema matches the rest.
-    fn schema(&self, user: &UserInfo, info: &RequestInfo) -> Option<Arc<Schema>> {
+    fn matching_schema(&self, user: &UserInfo, info: &RequestInfo) -> Option<Arc<Schema>> {
         let schemas = self.inner.schemas.load();
         let found = schemas.iter().find(|schema| schema.matches(user, info));
         found.or_else(|| schemas.iter().find(|schema| schema.name == "catch-all")).cloned()
@@ -117,7 +123,7 @@ impl FlowControl {
 impl Flow {
     /// Waits for the request's seats. The error is the Retry-After in seconds.
     pub(crate) async fn acquire_seats(&self, user: &UserInfo, info: &RequestInfo) -> Result<Seats, i32> {
-        self.schema.clone().acquire_seats(user, info, self.cost, self.until).await
+        self.schema.clone().acquire_seats(user, info, self.cost, self.deadline).await
     }
 }
 

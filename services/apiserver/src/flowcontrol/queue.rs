@@ -15,27 +15,27 @@ pub(super) struct Cost {
     /// Seats while it executes.
     pub(super) seats: usize,
     /// Seats for the work that follows its completion.
-    pub(super) after: usize,
+    pub(super) final_seats: usize,
     /// How long that work takes.
-    pub(super) lingers: Duration,
+    pub(super) additional_latency: Duration,
 }
 
 /// A queue, shared by some flows.
 #[derive(Debug)]
 pub(super) struct Queue<W> {
-    pub(super) waiting: VecDeque<Waiting<W>>,
+    pub(super) waiting: VecDeque<QueueEntry<W>>,
     pub(super) running: usize,
     /// The seats of executing requests.
     pub(super) seats: usize,
     /// The work of waiting requests.
-    pub(super) load: Work,
+    pub(super) waiting_work: Work,
     /// The virtual start time of the next request.
-    pub(super) next: Work,
+    pub(super) next_dispatch: Work,
 }
 
 /// A waiting request.
 #[derive(Debug)]
-pub(super) struct Waiting<W> {
+pub(super) struct QueueEntry<W> {
     pub(super) number: u64,
     pub(super) cost: Cost,
     /// The level's progress when it arrived.
@@ -48,33 +48,37 @@ pub(super) struct Waiting<W> {
 impl Cost {
     /// A cost of this many seats, with no work afterwards.
     pub(super) const fn seats(seats: usize) -> Self {
-        Self { seats, after: 0, lingers: Duration::ZERO }
+        Self { seats, final_seats: 0, additional_latency: Duration::ZERO }
     }
 
     /// The seats that it needs.
-    pub(super) fn most(self) -> usize {
-        self.seats.max(self.after)
+    pub(super) fn max_seats(self) -> usize {
+        self.seats.max(self.final_seats)
     }
 
     /// The work that it adds to its queue's virtual time.
     pub(super) fn work(self) -> Work {
-        work(self.seats, ESTIMATED_DURATION) + work(self.after, self.lingers)
+        work(self.seats, ESTIMATED_DURATION) + work(self.final_seats, self.additional_latency)
     }
 
     /// The same work, spread over at most `limit` seats.
-    pub(super) fn within(self, limit: usize) -> Self {
-        if self.after <= limit || limit == 0 {
+    pub(super) fn capped(self, limit: usize) -> Self {
+        if self.final_seats <= limit || limit == 0 {
             return self;
         }
-        Self { after: limit, lingers: self.lingers.mul_f64(self.after as f64 / limit as f64), ..self }
+        Self {
+            final_seats: limit,
+            additional_latency: self.additional_latency.mul_f64(self.final_seats as f64 / limit as f64),
+            ..self
+        }
     }
 }
 
 pub(super) fn work(seats: usize, time: Duration) -> Work {
-    signed(seats) * signed(time.as_nanos())
+    to_work(seats) * to_work(time.as_nanos())
 }
 
-pub(super) fn signed(number: impl TryInto<Work>) -> Work {
+pub(super) fn to_work(number: impl TryInto<Work>) -> Work {
     number.try_into().unwrap_or(Work::MAX)
 }
 
@@ -82,7 +86,7 @@ pub(super) fn signed(number: impl TryInto<Work>) -> Work {
 
 impl<W> Queue<W> {
     pub(super) fn new() -> Self {
-        Self { waiting: VecDeque::new(), running: 0, seats: 0, load: 0, next: 0 }
+        Self { waiting: VecDeque::new(), running: 0, seats: 0, waiting_work: 0, next_dispatch: 0 }
     }
 
     pub(super) fn is_busy(&self) -> bool {
@@ -90,9 +94,9 @@ impl<W> Queue<W> {
     }
 
     /// A request cannot start before it arrived, so a queue cannot save up its unused share.
-    pub(super) fn bound(&mut self) {
+    pub(super) fn clamp_next_dispatch(&mut self) {
         if let Some(oldest) = self.waiting.front() {
-            self.next = self.next.max(oldest.arrived_at);
+            self.next_dispatch = self.next_dispatch.max(oldest.arrived_at);
         }
     }
 }

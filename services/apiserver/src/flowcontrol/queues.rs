@@ -14,12 +14,12 @@ use std::collections::BinaryHeap;
 use std::time::Duration;
 
 use super::deck::Deck;
-use super::demand::{Demand, Period};
-use super::queue::{Cost, ESTIMATED_DURATION, Queue, Waiting, Work, signed, work};
+use super::demand::{Demand, PeriodStats};
+use super::queue::{Cost, ESTIMATED_DURATION, Queue, QueueEntry, Work, to_work, work};
 
 /// How requests that cannot be dispatched immediately are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Rule {
+pub(super) enum QueuingPolicy {
     /// Every request is dispatched immediately.
     Exempt,
     /// They are rejected.
@@ -31,7 +31,7 @@ pub(super) enum Rule {
 /// A request that waits for a seat.
 pub(super) trait Waiter {
     /// Called when the request gets its seat.
-    fn seated(self, seat: Seat);
+    fn on_dispatch(self, seat: Seat);
 }
 
 /// The seats held by a request. The holder must return them to [`Queues::finish`].
@@ -39,10 +39,10 @@ pub(super) trait Waiter {
 pub(super) struct Seat {
     queue: Option<usize>,
     cost: Cost,
-    since: Duration,
+    started_at: Duration,
 }
 
-/// A place in a queue.
+/// A request's entry in a queue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Ticket {
     queue: usize,
@@ -53,37 +53,37 @@ pub(super) struct Ticket {
 #[derive(Debug)]
 pub(super) enum Arrival {
     /// It is dispatched immediately.
-    Seated(Seat),
+    Dispatched(Seat),
     /// It was queued, and may already have left the queue.
-    Waits(Ticket),
+    Queued(Ticket),
     /// There is no seat, and no queue.
     Rejected,
     /// There is no seat, and its queue is full.
-    Full,
+    QueueFull,
 }
 
 /// The queues of a level, and its seats.
 #[derive(Debug)]
 pub(super) struct Queues<W> {
-    rule: Rule,
+    policy: QueuingPolicy,
     /// The seat limit.
     limit: usize,
     queues: Vec<Queue<W>>,
     /// The number of queues with waiting or executing requests.
-    busy: usize,
+    busy_queues: usize,
     /// The virtual time: each busy queue's progress.
-    progress: Work,
+    virtual_time: Work,
     now: Duration,
     /// The queue that was served last.
-    last: usize,
-    arrived: usize,
-    tickets: u64,
+    last_dispatched: usize,
+    arrivals: usize,
+    next_ticket: u64,
     waiting: usize,
     /// The seats that waiting requests need.
-    wanted: usize,
+    waiting_seats: usize,
     running: usize,
     /// Seats in use.
-    taken: usize,
+    seats_in_use: usize,
     /// Seats still held by finished requests, with their release times.
     lingering: BinaryHeap<Reverse<(Duration, usize)>>,
     demand: Demand,
@@ -93,140 +93,140 @@ pub(super) struct Queues<W> {
 
 impl Seat {
     /// When the request started executing.
-    pub(super) fn since(self) -> Duration {
-        self.since
+    pub(super) fn started_at(self) -> Duration {
+        self.started_at
     }
 
     /// How many seats it has.
     pub(super) fn seats(self) -> usize {
-        self.cost.most()
+        self.cost.max_seats()
     }
 }
 
 // === impl Queues ===
 
 impl<W: Waiter> Queues<W> {
-    pub(super) fn new(rule: Rule, limit: usize) -> Self {
+    pub(super) fn new(policy: QueuingPolicy, limit: usize) -> Self {
         let mut queues = Self {
-            rule,
+            policy,
             limit,
             queues: Vec::new(),
-            busy: 0,
-            progress: 0,
+            busy_queues: 0,
+            virtual_time: 0,
             now: Duration::ZERO,
-            last: 0,
-            arrived: 0,
-            tickets: 0,
+            last_dispatched: 0,
+            arrivals: 0,
+            next_ticket: 0,
             waiting: 0,
-            wanted: 0,
+            waiting_seats: 0,
             running: 0,
-            taken: 0,
+            seats_in_use: 0,
             lingering: BinaryHeap::new(),
             demand: Demand::default(),
         };
-        queues.fit();
+        queues.resize();
         queues
     }
 
-    /// Updates the queuing rule and the seat limit. Waiting and executing requests are unaffected.
-    pub(super) fn configure(&mut self, now: Duration, rule: Rule, limit: usize) {
-        self.pass(now);
-        (self.rule, self.limit) = (rule, limit);
-        self.fit();
-        self.serve();
+    /// Updates the queuing policy and the seat limit. Waiting and executing requests are unaffected.
+    pub(super) fn configure(&mut self, now: Duration, policy: QueuingPolicy, limit: usize) {
+        self.advance(now);
+        (self.policy, self.limit) = (policy, limit);
+        self.resize();
+        self.dispatch();
     }
 
     /// Handles an arriving request. `waiter` is called only if the request has to wait.
     pub(super) fn arrive(&mut self, now: Duration, hash: u64, cost: Cost, waiter: impl FnOnce() -> W) -> Arrival {
-        self.pass(now);
-        let Rule::Queue(deck, length) = self.rule else {
+        self.advance(now);
+        let QueuingPolicy::Queue(deck, max_length) = self.policy else {
             if !self.fits(cost) {
                 return Arrival::Rejected;
             }
-            return Arrival::Seated(self.seat(None, cost));
+            return Arrival::Dispatched(self.take_seats(None, cost));
         };
-        let index = self.choose(deck, hash);
-        if self.taken >= self.limit && self.queues[index].waiting.len() >= length {
-            return Arrival::Full;
+        let index = self.choose_queue(deck, hash);
+        if self.seats_in_use >= self.limit && self.queues[index].waiting.len() >= max_length {
+            return Arrival::QueueFull;
         }
-        let arrived_at = self.progress;
+        let arrived_at = self.virtual_time;
         if !self.queues[index].is_busy() {
-            self.queues[index].next = arrived_at;
+            self.queues[index].next_dispatch = arrived_at;
         }
-        if self.waiting == 0 && self.taken < self.limit && self.fits(cost) {
+        if self.waiting == 0 && self.seats_in_use < self.limit && self.fits(cost) {
             // The request passes through its queue without waiting.
             let queue = &mut self.queues[index];
-            queue.next = queue.next.max(arrived_at);
-            self.last = index;
-            return Arrival::Seated(self.begin(index, cost.within(self.limit)));
+            queue.next_dispatch = queue.next_dispatch.max(arrived_at);
+            self.last_dispatched = index;
+            return Arrival::Dispatched(self.start_from_queue(index, cost.capped(self.limit)));
         }
-        let number = self.tickets;
-        self.tickets += 1;
+        let number = self.next_ticket;
+        self.next_ticket += 1;
         self.waiting += 1;
-        self.wanted += cost.most();
-        self.change(index, |queue| {
-            queue.load += cost.work();
-            queue.waiting.push_back(Waiting { number, cost, arrived_at, waiter: waiter() });
-            queue.bound();
+        self.waiting_seats += cost.max_seats();
+        self.modify_queue(index, |queue| {
+            queue.waiting_work += cost.work();
+            queue.waiting.push_back(QueueEntry { number, cost, arrived_at, waiter: waiter() });
+            queue.clamp_next_dispatch();
         });
-        self.note();
-        self.serve();
-        Arrival::Waits(Ticket { queue: index, number })
+        self.update_demand();
+        self.dispatch();
+        Arrival::Queued(Ticket { queue: index, number })
     }
 
     /// Removes a waiting request. Returns false if it was already dispatched.
-    pub(super) fn leave(&mut self, now: Duration, ticket: Ticket) -> bool {
-        self.pass(now);
+    pub(super) fn cancel(&mut self, now: Duration, ticket: Ticket) -> bool {
+        self.advance(now);
         let waiting = self.queues.get(ticket.queue).map(|queue| &queue.waiting);
-        let at = waiting.and_then(|waiting| waiting.iter().position(|one| one.number == ticket.number));
+        let at = waiting.and_then(|waiting| waiting.iter().position(|entry| entry.number == ticket.number));
         let Some(at) = at else { return false };
-        self.take_out(ticket.queue, at);
-        self.change(ticket.queue, Queue::bound);
-        self.note();
-        self.fit();
+        self.dequeue(ticket.queue, at);
+        self.modify_queue(ticket.queue, Queue::clamp_next_dispatch);
+        self.update_demand();
+        self.resize();
         // The request behind it may be small enough to fit.
-        self.serve();
+        self.dispatch();
         true
     }
 
     /// Finishes a request.
     pub(super) fn finish(&mut self, now: Duration, seat: Seat) {
-        self.pass(now);
+        self.advance(now);
         self.running -= 1;
-        let Seat { queue, cost, since } = seat;
+        let Seat { queue, cost, started_at } = seat;
         if let Some(index) = queue {
-            let took = now.saturating_sub(since);
-            self.change(index, |queue| {
+            let elapsed = now.saturating_sub(started_at);
+            self.modify_queue(index, |queue| {
                 queue.running -= 1;
-                queue.seats -= cost.most();
-                queue.next += work(cost.seats, took) - work(cost.seats, ESTIMATED_DURATION);
-                queue.bound();
+                queue.seats -= cost.max_seats();
+                queue.next_dispatch += work(cost.seats, elapsed) - work(cost.seats, ESTIMATED_DURATION);
+                queue.clamp_next_dispatch();
             });
         }
-        if cost.lingers.is_zero() {
-            self.taken -= cost.most();
-            self.note();
+        if cost.additional_latency.is_zero() {
+            self.seats_in_use -= cost.max_seats();
+            self.update_demand();
         } else {
-            self.lingering.push(Reverse((now + cost.lingers, cost.most())));
+            self.lingering.push(Reverse((now + cost.additional_latency, cost.max_seats())));
         }
-        self.fit();
-        self.serve();
+        self.resize();
+        self.dispatch();
     }
 
     /// Advances time.
     pub(super) fn tick(&mut self, now: Duration) {
-        self.pass(now);
-        self.serve();
+        self.advance(now);
+        self.dispatch();
     }
 
     /// When the next tick is needed, because a request is waiting for seats that become free then.
-    pub(super) fn alarm(&self) -> Option<Duration> {
-        let Reverse((until, _)) = self.lingering.peek()?;
-        (self.waiting > 0).then_some(*until)
+    pub(super) fn next_expiry(&self) -> Option<Duration> {
+        let Reverse((expiry, _)) = self.lingering.peek()?;
+        (self.waiting > 0).then_some(*expiry)
     }
 
     /// The queues themselves.
-    pub(super) fn each(&self) -> &[Queue<W>] {
+    pub(super) fn queues(&self) -> &[Queue<W>] {
         &self.queues
     }
 
@@ -246,126 +246,127 @@ impl<W: Waiter> Queues<W> {
     }
 
     /// The demand since the previous call.
-    pub(super) fn demand(&mut self, now: Duration) -> Period {
-        self.pass(now);
-        self.demand.end(now)
+    pub(super) fn take_demand(&mut self, now: Duration) -> PeriodStats {
+        self.advance(now);
+        self.demand.end_period(now)
     }
 
     /// The least loaded queue of the hand.
-    fn choose(&mut self, deck: Deck, hash: u64) -> usize {
-        let first = self.arrived;
-        self.arrived = self.arrived.wrapping_add(1);
+    fn choose_queue(&mut self, deck: Deck, hash: u64) -> usize {
+        let first = self.arrivals;
+        self.arrivals = self.arrivals.wrapping_add(1);
         // Ties go to the first queue, and the starting point rotates, so that overlapping hands do not favour one
         // queue.
-        deck.deal(hash).from(first).min_by_key(|index| self.queues[*index].load).unwrap_or_default()
+        deck.deal(hash).iter_from(first).min_by_key(|index| self.queues[*index].waiting_work).unwrap_or_default()
     }
 
     /// Whether the request fits. One that is larger than the level's limit may run alone.
     fn fits(&self, cost: Cost) -> bool {
-        let seats = cost.most();
-        match self.rule {
-            Rule::Exempt => true,
+        let seats = cost.max_seats();
+        match self.policy {
+            QueuingPolicy::Exempt => true,
             _ if seats > self.limit => self.running == 0,
-            _ => self.taken + seats <= self.limit,
+            _ => self.seats_in_use + seats <= self.limit,
         }
     }
 
     /// Dispatches requests while they fit.
-    fn serve(&mut self) {
-        while self.waiting > 0 && self.taken < self.limit {
-            let Some(index) = self.next() else { return };
+    fn dispatch(&mut self) {
+        while self.waiting > 0 && self.seats_in_use < self.limit {
+            let Some(index) = self.next_queue() else { return };
             let Some(cost) = self.queues[index].waiting.front().map(|next| next.cost) else { return };
             if !self.fits(cost) {
                 return;
             }
-            let Some(next) = self.take_out(index, 0) else { return };
-            self.last = index;
-            let seat = self.begin(index, next.cost.within(self.limit));
-            next.waiter.seated(seat);
+            let Some(next) = self.dequeue(index, 0) else { return };
+            self.last_dispatched = index;
+            let seat = self.start_from_queue(index, next.cost.capped(self.limit));
+            next.waiter.on_dispatch(seat);
         }
     }
 
     /// The queue whose first request has the earliest virtual finish time. Ties go to the first queue after the one
     /// served last.
-    fn next(&self) -> Option<usize> {
+    fn next_queue(&self) -> Option<usize> {
         let count = self.queues.len();
-        let round = (1..=count).map(|step| (self.last + step) % count);
-        let ends = round.filter_map(|index| {
+        let indices = (1..=count).map(|step| (self.last_dispatched + step) % count);
+        let finish_times = indices.filter_map(|index| {
             let queue = &self.queues[index];
-            Some((index, queue.next + queue.waiting.front()?.cost.work()))
+            Some((index, queue.next_dispatch + queue.waiting.front()?.cost.work()))
         });
-        ends.min_by_key(|(_, end)| *end).map(|(index, _)| index)
+        finish_times.min_by_key(|(_, finish_time)| *finish_time).map(|(index, _)| index)
     }
 
-    fn take_out(&mut self, index: usize, at: usize) -> Option<Waiting<W>> {
-        let taken =
-            self.change(index, |queue| queue.waiting.remove(at).inspect(|one| queue.load -= one.cost.work()))?;
+    fn dequeue(&mut self, index: usize, at: usize) -> Option<QueueEntry<W>> {
+        let entry = self.modify_queue(index, |queue| {
+            queue.waiting.remove(at).inspect(|entry| queue.waiting_work -= entry.cost.work())
+        })?;
         self.waiting -= 1;
-        self.wanted -= taken.cost.most();
-        Some(taken)
+        self.waiting_seats -= entry.cost.max_seats();
+        Some(entry)
     }
 
     /// Starts executing a request from a queue.
-    fn begin(&mut self, index: usize, cost: Cost) -> Seat {
-        self.change(index, |queue| {
+    fn start_from_queue(&mut self, index: usize, cost: Cost) -> Seat {
+        self.modify_queue(index, |queue| {
             queue.running += 1;
-            queue.seats += cost.most();
-            queue.next += cost.work();
-            queue.bound();
+            queue.seats += cost.max_seats();
+            queue.next_dispatch += cost.work();
+            queue.clamp_next_dispatch();
         });
-        self.seat(Some(index), cost)
+        self.take_seats(Some(index), cost)
     }
 
-    fn seat(&mut self, queue: Option<usize>, cost: Cost) -> Seat {
+    fn take_seats(&mut self, queue: Option<usize>, cost: Cost) -> Seat {
         self.running += 1;
-        self.taken += cost.most();
-        self.note();
-        Seat { queue, cost, since: self.now }
+        self.seats_in_use += cost.max_seats();
+        self.update_demand();
+        Seat { queue, cost, started_at: self.now }
     }
 
     /// Modifies a queue and maintains the count of busy queues.
-    fn change<R>(&mut self, index: usize, act: impl FnOnce(&mut Queue<W>) -> R) -> R {
+    fn modify_queue<R>(&mut self, index: usize, f: impl FnOnce(&mut Queue<W>) -> R) -> R {
         let queue = &mut self.queues[index];
-        let before = queue.is_busy();
-        let result = act(queue);
-        let after = queue.is_busy();
-        self.busy = self.busy + usize::from(after) - usize::from(before);
+        let was_busy = queue.is_busy();
+        let result = f(queue);
+        let is_busy = queue.is_busy();
+        self.busy_queues = self.busy_queues + usize::from(is_busy) - usize::from(was_busy);
         result
     }
 
     /// Adjusts the number of queues. Surplus queues are removed from the end once they are empty.
-    fn fit(&mut self) {
-        let wanted = if let Rule::Queue(deck, _) = self.rule { deck.size() } else { 0 };
-        while self.queues.len() > wanted && self.queues.last().is_some_and(|queue| !queue.is_busy()) {
+    fn resize(&mut self) {
+        let desired = if let QueuingPolicy::Queue(deck, _) = self.policy { deck.size() } else { 0 };
+        while self.queues.len() > desired && self.queues.last().is_some_and(|queue| !queue.is_busy()) {
             self.queues.pop();
         }
-        while self.queues.len() < wanted {
+        while self.queues.len() < desired {
             self.queues.push(Queue::new());
         }
     }
 
-    fn note(&mut self) {
-        self.demand.set(self.now, self.taken + self.wanted);
+    fn update_demand(&mut self) {
+        self.demand.set(self.now, self.seats_in_use + self.waiting_seats);
     }
 
     /// Advances time to `now` and releases expired lingering seats.
-    fn pass(&mut self, now: Duration) {
-        while let Some(Reverse((until, seats))) = self.lingering.peek().copied()
-            && until <= now
+    fn advance(&mut self, now: Duration) {
+        while let Some(Reverse((expiry, seats))) = self.lingering.peek().copied()
+            && expiry <= now
         {
             self.lingering.pop();
-            self.advance(until);
-            self.taken -= seats;
-            self.note();
+            self.advance_virtual_time(expiry);
+            self.seats_in_use -= seats;
+            self.update_demand();
         }
-        self.advance(now);
+        self.advance_virtual_time(now);
     }
 
-    fn advance(&mut self, now: Duration) {
-        let passed = now.saturating_sub(self.now);
-        if self.busy > 0 && !passed.is_zero() {
-            let seats = (self.taken + self.wanted).min(self.limit);
-            self.progress += work(seats, passed) / signed(self.busy);
+    fn advance_virtual_time(&mut self, now: Duration) {
+        let elapsed = now.saturating_sub(self.now);
+        if self.busy_queues > 0 && !elapsed.is_zero() {
+            let seats = (self.seats_in_use + self.waiting_seats).min(self.limit);
+            self.virtual_time += work(seats, elapsed) / to_work(self.busy_queues);
         }
         self.now = self.now.max(now);
     }

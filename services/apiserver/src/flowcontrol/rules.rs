@@ -6,35 +6,35 @@ use crate::contract::user::SERVICE_ACCOUNT_PREFIX;
 use crate::contract::{RequestInfo, UserInfo};
 
 /// The wildcard, which matches everything if it is a list's only entry.
-const ALL: &str = "*";
+const WILDCARD: &str = "*";
 
 /// A FlowSchema rule: subjects and the requests that they make.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct Rule {
     subjects: Vec<Subject>,
-    resource_rules: Vec<Resources>,
-    non_resource_rules: Vec<Paths>,
+    resource_rules: Vec<ResourceRule>,
+    non_resource_rules: Vec<NonResourceRule>,
 }
 
 #[derive(Debug, Clone, Deserialize)]
 #[serde(tag = "kind", rename_all_fields = "camelCase")]
 enum Subject {
-    User { user: Named },
-    Group { group: Named },
-    ServiceAccount { service_account: Named },
+    User { user: SubjectName },
+    Group { group: SubjectName },
+    ServiceAccount { service_account: SubjectName },
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-struct Named {
+struct SubjectName {
     namespace: String,
     name: String,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Resources {
+struct ResourceRule {
     verbs: Vec<String>,
     api_groups: Vec<String>,
     resources: Vec<String>,
@@ -44,7 +44,7 @@ struct Resources {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-struct Paths {
+struct NonResourceRule {
     verbs: Vec<String>,
     #[serde(rename = "nonResourceURLs")]
     urls: Vec<String>,
@@ -69,54 +69,56 @@ impl Rule {
 impl Subject {
     fn matches(&self, user: &UserInfo) -> bool {
         match self {
-            Self::User { user: named } => named.name == ALL || named.name == user.name,
-            Self::Group { group } => group.name == ALL || user.in_group(&group.name),
-            Self::ServiceAccount { service_account: Named { namespace, name } } => {
+            Self::User { user: subject } => subject.name == WILDCARD || subject.name == user.name,
+            Self::Group { group } => group.name == WILDCARD || user.in_group(&group.name),
+            Self::ServiceAccount { service_account: SubjectName { namespace, name } } => {
                 let account = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX).and_then(|rest| rest.split_once(':'));
-                account.is_some_and(|(within, account)| within == namespace && (name == ALL || account == name))
+                account.is_some_and(|(account_namespace, account)| {
+                    account_namespace == namespace && (name == WILDCARD || account == name)
+                })
             }
         }
     }
 }
 
-impl Resources {
+impl ResourceRule {
     fn matches(&self, info: &RequestInfo) -> bool {
         // HEAD is treated as GET.
         let verb = if info.verb == "head" { "get" } else { &info.verb };
-        holds(&self.verbs, |known| known == verb)
-            && holds(&self.resources, |known| is_resource(known, &info.resource, &info.subresource))
-            && holds(&self.api_groups, |known| known == info.group)
+        any_matches(&self.verbs, |entry| entry == verb)
+            && any_matches(&self.resources, |entry| resource_matches(entry, &info.resource, &info.subresource))
+            && any_matches(&self.api_groups, |entry| entry == info.group)
             && if info.namespace.is_empty() {
                 self.cluster_scope
             } else {
-                holds(&self.namespaces, |known| known == info.namespace)
+                any_matches(&self.namespaces, |entry| entry == info.namespace)
             }
     }
 }
 
-impl Paths {
+impl NonResourceRule {
     fn matches(&self, info: &RequestInfo) -> bool {
-        holds(&self.verbs, |known| known == info.verb) && self.urls.iter().any(|url| covers(url, &info.path))
+        any_matches(&self.verbs, |entry| entry == info.verb) && self.urls.iter().any(|url| url_matches(url, &info.path))
     }
 }
 
 /// Whether an entry matches, or the list is the wildcard.
-fn holds(list: &[String], is: impl Fn(&str) -> bool) -> bool {
-    matches!(list, [one] if one == ALL) || list.iter().any(|known| is(known))
+fn any_matches(list: &[String], predicate: impl Fn(&str) -> bool) -> bool {
+    matches!(list, [only] if only == WILDCARD) || list.iter().any(|entry| predicate(entry))
 }
 
-fn is_resource(known: &str, resource: &str, subresource: &str) -> bool {
-    match known.split_once('/') {
-        None => subresource.is_empty() && known == resource,
+fn resource_matches(entry: &str, resource: &str, subresource: &str) -> bool {
+    match entry.split_once('/') {
+        None => subresource.is_empty() && entry == resource,
         Some(parts) => parts == (resource, subresource),
     }
 }
 
 /// Whether a path is the one that a rule names, or below it.
-fn covers(url: &str, path: &str) -> bool {
-    let stem = url.strip_suffix(ALL).unwrap_or(url);
+fn url_matches(url: &str, path: &str) -> bool {
+    let stem = url.strip_suffix(WILDCARD).unwrap_or(url);
     let stem = stem.strip_suffix('/').unwrap_or(stem);
-    url == ALL || url == path || path.strip_prefix(stem).is_some_and(|rest| rest.starts_with('/'))
+    url == WILDCARD || url == path || path.strip_prefix(stem).is_some_and(|rest| rest.starts_with('/'))
 }
 
 #[cfg(test)]

@@ -13,7 +13,7 @@ use super::level::{Level, RejectReason, WaitingRequest};
 use super::queue::Cost;
 use super::queues::Seat;
 use super::rules::Rule;
-use super::specs::Method;
+use super::specs::DistinguisherMethod;
 use crate::contract::context::FlowIds;
 use crate::contract::{RequestInfo, UserInfo};
 
@@ -23,7 +23,7 @@ pub(crate) struct Schema {
     pub(crate) ids: Arc<FlowIds>,
     pub(super) name: String,
     pub(super) rules: Vec<Rule>,
-    pub(super) method: Option<Method>,
+    pub(super) method: Option<DistinguisherMethod>,
     pub(super) exempt: bool,
     /// The maximum seats per request; `None` if the level sets no limit.
     pub(super) max_seats: Option<usize>,
@@ -40,21 +40,21 @@ pub(super) struct SchemaMetrics {
     running: Gauge,
     seats: Gauge,
     waiting: Gauge,
-    wanted: Gauge,
-    waited: OnceLock<Histogram>,
-    ran: OnceLock<Histogram>,
-    watch_began: OnceLock<Histogram>,
+    waiting_seats: Gauge,
+    wait_duration: OnceLock<Histogram>,
+    execution_duration: OnceLock<Histogram>,
+    watch_setup_duration: OnceLock<Histogram>,
 }
 
 /// The seats of an executing request, released on drop.
 pub(crate) struct Seats {
     schema: Arc<Schema>,
     seat: Seat,
-    watch: bool,
+    is_watch: bool,
 }
 
 /// Counts a waiting request in the metrics.
-struct Queued<'f> {
+struct QueuedGuard<'f> {
     metrics: &'f SchemaMetrics,
     seats: f64,
 }
@@ -73,12 +73,12 @@ impl Schema {
         user: &UserInfo,
         info: &RequestInfo,
         cost: Cost,
-        until: Instant,
+        deadline: Instant,
     ) -> Result<Seats, i32> {
         let flow = match self.method {
             None => "",
-            Some(Method::ByUser) => &user.name,
-            Some(Method::ByNamespace) => &info.namespace,
+            Some(DistinguisherMethod::ByUser) => &user.name,
+            Some(DistinguisherMethod::ByNamespace) => &info.namespace,
         };
         // The hasher is seeded per process, so clients cannot predict which names share queues.
         let hash = if self.exempt { 0 } else { self.hasher.hash_one((&*self.name, flow)) };
@@ -89,14 +89,14 @@ impl Schema {
             info: info.clone(),
             arrived_at: Timestamp::now(),
         };
-        match self.level.acquire_seats(hash, cost, until, request, || self.metrics.queue(cost)).await {
+        match self.level.acquire_seats(hash, cost, deadline, request, || self.metrics.record_queued(cost)).await {
             Ok((seat, waited)) => {
-                self.metrics.begin(seat, (!self.exempt).then_some(waited));
-                Ok(Seats { schema: self, seat, watch: info.verb == "watch" })
+                self.metrics.record_dispatch(seat, (!self.exempt).then_some(waited));
+                Ok(Seats { schema: self, seat, is_watch: info.verb == "watch" })
             }
             Err(rejection) => {
-                self.metrics.reject(rejection);
-                Err(self.level.rejected())
+                self.metrics.record_rejection(rejection);
+                Err(self.level.record_rejection())
             }
         }
     }
@@ -120,10 +120,10 @@ impl SchemaMetrics {
             running: metrics::gauge!("apiserver_flowcontrol_current_executing_requests", &labels),
             seats: metrics::gauge!("apiserver_flowcontrol_current_executing_seats", &labels),
             waiting: metrics::gauge!("apiserver_flowcontrol_current_inqueue_requests", &labels),
-            wanted: metrics::gauge!("apiserver_flowcontrol_current_inqueue_seats", &labels),
-            waited: OnceLock::new(),
-            ran: OnceLock::new(),
-            watch_began: OnceLock::new(),
+            waiting_seats: metrics::gauge!("apiserver_flowcontrol_current_inqueue_seats", &labels),
+            wait_duration: OnceLock::new(),
+            execution_duration: OnceLock::new(),
+            watch_setup_duration: OnceLock::new(),
         }
     }
 
@@ -131,44 +131,45 @@ impl SchemaMetrics {
         [("priority_level", self.level.clone()), ("flow_schema", self.schema.clone()), (name, value.to_owned())]
     }
 
-    fn queue(&self, cost: Cost) -> Queued<'_> {
-        let seats = cost.most() as f64;
+    fn record_queued(&self, cost: Cost) -> QueuedGuard<'_> {
+        let seats = cost.max_seats() as f64;
         self.waiting.increment(1.0);
-        self.wanted.increment(seats);
-        Queued { metrics: self, seats }
+        self.waiting_seats.increment(seats);
+        QueuedGuard { metrics: self, seats }
     }
 
     /// Records a dispatch. `waited` is `None` for requests that are never queued.
-    fn begin(&self, seat: Seat, waited: Option<Duration>) {
+    fn record_dispatch(&self, seat: Seat, waited: Option<Duration>) {
         self.dispatched.increment(1);
         self.running.increment(1.0);
         self.seats.increment(seat.seats() as f64);
         if let Some(waited) = waited {
             let labels = || self.labels("execute", "true");
-            let make = || metrics::histogram!("apiserver_flowcontrol_request_wait_duration_seconds", &labels());
-            self.waited.get_or_init(make).record(waited.as_secs_f64());
+            let register = || metrics::histogram!("apiserver_flowcontrol_request_wait_duration_seconds", &labels());
+            self.wait_duration.get_or_init(register).record(waited.as_secs_f64());
         }
     }
 
-    fn end(&self, seat: Seat, watch: bool, ran: Duration) {
+    fn record_finish(&self, seat: Seat, is_watch: bool, elapsed: Duration) {
         self.running.decrement(1.0);
         self.seats.decrement(seat.seats() as f64);
-        let (histogram, kind) = if watch { (&self.watch_began, "watch") } else { (&self.ran, "regular") };
+        let (histogram, kind) =
+            if is_watch { (&self.watch_setup_duration, "watch") } else { (&self.execution_duration, "regular") };
         let labels = || self.labels("type", kind);
-        let make = || metrics::histogram!("apiserver_flowcontrol_request_execution_seconds", &labels());
-        histogram.get_or_init(make).record(ran.as_secs_f64());
+        let register = || metrics::histogram!("apiserver_flowcontrol_request_execution_seconds", &labels());
+        histogram.get_or_init(register).record(elapsed.as_secs_f64());
     }
 
-    fn reject(&self, rejection: RejectReason) {
+    fn record_rejection(&self, rejection: RejectReason) {
         let labels = self.labels("reason", rejection.reason());
         metrics::counter!("apiserver_flowcontrol_rejected_requests_total", &labels).increment(1);
     }
 }
 
-impl Drop for Queued<'_> {
+impl Drop for QueuedGuard<'_> {
     fn drop(&mut self) {
         self.metrics.waiting.decrement(1.0);
-        self.metrics.wanted.decrement(self.seats);
+        self.metrics.waiting_seats.decrement(self.seats);
     }
 }
 
@@ -176,7 +177,7 @@ impl Drop for Queued<'_> {
 
 impl Drop for Seats {
     fn drop(&mut self) {
-        let ran = self.schema.level.release_seat(self.seat);
-        self.schema.metrics.end(self.seat, self.watch, ran);
+        let elapsed = self.schema.level.release_seat(self.seat);
+        self.schema.metrics.record_finish(self.seat, self.is_watch, elapsed);
     }
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use trireme_machinery::meta;
 
 use super::deck::Deck;
-use super::queues::Rule;
+use super::queues::QueuingPolicy;
 use super::rules;
 use crate::contract::Stored;
 
@@ -43,12 +43,12 @@ pub(super) struct Shares {
 struct Limited {
     #[serde(flatten)]
     shares: Shares,
-    limit_response: Response,
+    limit_response: LimitResponse,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default)]
-struct Response {
+struct LimitResponse {
     queuing: Option<Queuing>,
 }
 
@@ -66,7 +66,7 @@ struct Queuing {
 pub(super) struct SchemaSpec {
     pub(super) priority_level_configuration: Reference,
     pub(super) matching_precedence: i32,
-    pub(super) distinguisher_method: Option<Method>,
+    pub(super) distinguisher_method: Option<DistinguisherMethod>,
     pub(super) rules: Vec<rules::Rule>,
 }
 
@@ -78,7 +78,7 @@ pub(super) struct Reference {
 /// The flow distinguisher method.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
 #[serde(tag = "type")]
-pub(super) enum Method {
+pub(super) enum DistinguisherMethod {
     /// The user.
     ByUser,
     /// The namespace.
@@ -89,19 +89,19 @@ pub(super) enum Method {
 
 impl<S: DeserializeOwned> Object<S> {
     /// Parses a mandatory object.
-    pub(super) fn of(value: &Value) -> Option<Self> {
+    pub(super) fn from_value(value: &Value) -> Option<Self> {
         let spec = S::deserialize(&value["spec"]).ok()?;
         Some(Self { name: meta::name(value).to_owned(), uid: meta::uid(value).to_owned(), spec })
     }
 
     /// Parses a cached object. An unreadable one is ignored.
-    pub(super) fn read(stored: &Stored) -> Option<Self> {
+    pub(super) fn from_stored(stored: &Stored) -> Option<Self> {
         #[derive(Deserialize)]
-        struct Whole<S> {
+        struct WithSpec<S> {
             spec: S,
         }
-        match serde_json::from_slice::<Whole<S>>(&stored.body) {
-            Ok(Whole { spec }) => Some(Self { name: stored.name.to_string(), uid: stored.uid.to_string(), spec }),
+        match serde_json::from_slice::<WithSpec<S>>(&stored.body) {
+            Ok(WithSpec { spec }) => Some(Self { name: stored.name.to_string(), uid: stored.uid.to_string(), spec }),
             Err(error) => {
                 let kind = &stored.type_meta.kind;
                 tracing::warn!(%error, name = %stored.name, "ignoring an invalid {kind}");
@@ -125,12 +125,12 @@ impl LevelSpec {
     }
 
     /// How requests that cannot be dispatched immediately are handled.
-    pub(super) fn rule(&self) -> Rule {
+    pub(super) fn queuing_policy(&self) -> QueuingPolicy {
         match self.limited.as_ref().map(|limited| limited.limit_response.queuing) {
-            None => Rule::Exempt,
-            Some(None) => Rule::Reject,
+            None => QueuingPolicy::Exempt,
+            Some(None) => QueuingPolicy::Reject,
             Some(Some(Queuing { queues, hand_size, queue_length_limit })) => {
-                Rule::Queue(Deck::new(queues, hand_size), queue_length_limit)
+                QueuingPolicy::Queue(Deck::new(queues, hand_size), queue_length_limit)
             }
         }
     }
@@ -138,8 +138,8 @@ impl LevelSpec {
     /// The maximum seats per request in a level with `seats` seats; `None` if it has no queues.
     pub(super) fn max_seats(&self, seats: usize) -> Option<usize> {
         let queuing = self.limited.as_ref()?.limit_response.queuing?;
-        let part = (seats as f64 * MAX_SEAT_FRACTION).ceil() as usize;
-        Some(part.min(seats / queuing.hand_size.max(1)).max(1))
+        let cap = (seats as f64 * MAX_SEAT_FRACTION).ceil() as usize;
+        Some(cap.min(seats / queuing.hand_size.max(1)).max(1))
     }
 }
 
@@ -152,7 +152,7 @@ mod tests {
     /// Upstream's table: seats, hand size, maximum seats per request.
     #[test]
     fn seats_per_request_are_capped() {
-        for (seats, hand, max) in [
+        for (seats, hand_size, max) in [
             (5, 6, 1),
             (10, 6, 1),
             (15, 6, 2),
@@ -165,10 +165,10 @@ mod tests {
         ] {
             let spec = json!({
                 "type": "Limited",
-                "limited": {"nominalConcurrencyShares": 7, "limitResponse": {"type": "Queue", "queuing": {"handSize": hand}}},
+                "limited": {"nominalConcurrencyShares": 7, "limitResponse": {"type": "Queue", "queuing": {"handSize": hand_size}}},
             });
             let spec: LevelSpec = serde_json::from_value(spec).unwrap();
-            assert_eq!(spec.max_seats(seats), Some(max), "{seats} seats, a hand of {hand}");
+            assert_eq!(spec.max_seats(seats), Some(max), "{seats} seats, a hand of {hand_size}");
             assert_eq!(spec.shares().nominal_concurrency_shares, 7);
         }
     }

@@ -11,7 +11,7 @@ use crate::contract::{Request, RequestInfo};
 
 /// The watches of this server, counted by what they watch.
 #[derive(Debug, Default)]
-pub(super) struct Watches {
+pub(super) struct WatchTracker {
     hasher: RandomState,
     /// By the hash of group, resource, namespace and name.
     counts: Mutex<HashMap<u64, usize>>,
@@ -19,23 +19,23 @@ pub(super) struct Watches {
 
 /// Counts a watch until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Watching {
-    watches: Arc<Watches>,
-    of: u64,
+pub(crate) struct WatchGuard {
+    watches: Arc<WatchTracker>,
+    key: u64,
 }
 
-// === impl Watches ===
+// === impl WatchTracker ===
 
-impl Watches {
+impl WatchTracker {
     /// Counts a watch. Returns `None` for a watch that few writes affect, such as that of one node's Pods.
-    pub(super) fn begin(self: &Arc<Self>, request: &Request) -> Option<Watching> {
+    pub(super) fn register(self: &Arc<Self>, request: &Request) -> Option<WatchGuard> {
         let info = &request.info;
-        if info.resource == "pods" && pins_node(request) {
+        if info.resource == "pods" && selects_one_node(request) {
             return None;
         }
-        let of = self.hash(info, &info.namespace, &info.name);
-        *self.counts.lock().entry(of).or_default() += 1;
-        Some(Watching { watches: self.clone(), of })
+        let key = self.hash(info, &info.namespace, &info.name);
+        *self.counts.lock().entry(key).or_default() += 1;
+        Some(WatchGuard { watches: self.clone(), key })
     }
 
     /// How many watches a write may notify: cluster-wide ones, and those of its namespace and its object.
@@ -56,19 +56,19 @@ impl Watches {
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchGuard {
     fn drop(&mut self) {
         let mut counts = self.watches.counts.lock();
-        if let Some(count) = counts.get_mut(&self.of) {
+        if let Some(count) = counts.get_mut(&self.key) {
             *count -= 1;
             if *count == 0 {
-                counts.remove(&self.of);
+                counts.remove(&self.key);
             }
         }
     }
 }
 
-fn pins_node(request: &Request) -> bool {
+fn selects_one_node(request: &Request) -> bool {
     let selector = request.param("fieldSelector").and_then(|text| fields::Selector::parse(text).ok());
     selector.is_some_and(|selector| selector.requires_exact("spec.nodeName").is_some_and(|node| !node.is_empty()))
 }
@@ -79,26 +79,26 @@ mod tests {
 
     fn watch(path: &str, selector: &str) -> Request {
         let mut request = Request { query: vec![("fieldSelector".into(), selector.into())], ..Request::default() };
-        request.info = RequestInfo::parse("GET", path, true, request.pinned_name().as_deref());
+        request.info = RequestInfo::parse("GET", path, true, request.selected_name().as_deref());
         request
     }
 
     /// Upstream's table.
     #[test]
     fn counts_watchers_affected_by_a_write() {
-        let watches = Arc::new(Watches::default());
-        let begin = |path, selector| watches.begin(&watch(path, selector));
-        let held = [
-            begin("/api/v1/pods", ""),
-            begin("/api/v1/namespaces/foo/pods", ""),
-            begin("/api/v1/namespaces/foo/pods", "metadata.name=mypod"),
-            begin("/api/v1/namespaces/bar/pods", "metadata.name=mypod"),
-            begin("/apis/group/v1/namespaces/foo/pods", ""),
-            begin("/apis/group/v1/namespaces/bar/pods", "metadata.name=mypod"),
+        let watches = Arc::new(WatchTracker::default());
+        let register = |path, selector| watches.register(&watch(path, selector));
+        let guards = [
+            register("/api/v1/pods", ""),
+            register("/api/v1/namespaces/foo/pods", ""),
+            register("/api/v1/namespaces/foo/pods", "metadata.name=mypod"),
+            register("/api/v1/namespaces/bar/pods", "metadata.name=mypod"),
+            register("/apis/group/v1/namespaces/foo/pods", ""),
+            register("/apis/group/v1/namespaces/bar/pods", "metadata.name=mypod"),
         ];
-        assert!(held.iter().all(Option::is_some));
-        assert!(begin("/api/v1/pods", "spec.nodeName=n").is_none());
-        let concerned = |method, path| watches.affected(&RequestInfo::parse(method, path, false, None));
+        assert!(guards.iter().all(Option::is_some));
+        assert!(register("/api/v1/pods", "spec.nodeName=n").is_none());
+        let affected = |method, path| watches.affected(&RequestInfo::parse(method, path, false, None));
         for (method, path, expected) in [
             ("POST", "/api/v1/namespaces/foo/pods", 2),
             ("PUT", "/api/v1/namespaces/foo/pods/mypod", 3),
@@ -107,10 +107,10 @@ mod tests {
             ("PUT", "/apis/group/v1/namespaces/foo/pods/mypod", 1),
             ("PUT", "/apis/group/v1/namespaces/bar/pods/mypod", 1),
         ] {
-            assert_eq!(concerned(method, path), expected, "{method} {path}");
+            assert_eq!(affected(method, path), expected, "{method} {path}");
         }
-        drop(held);
-        assert_eq!(concerned("PUT", "/api/v1/namespaces/foo/pods/mypod"), 0);
+        drop(guards);
+        assert_eq!(affected("PUT", "/api/v1/namespaces/foo/pods/mypod"), 0);
         assert!(watches.counts.lock().is_empty());
     }
 }

@@ -1,7 +1,8 @@
 //! Limits what an unauthenticated caller can make the server read.
 //!
-//! A call's message names the request, so it is decoded before the pipeline authenticates and audits it. Only a call that
-//! sends more than [`MAX_UNAUTHENTICATED`] is authenticated here first, so ordinary calls are authenticated once.
+//! A call's message names the request, so it is decoded before the pipeline authenticates and audits it. Only a call
+//! that sends more than [`MAX_UNAUTHENTICATED_BYTES`] is authenticated here first, so ordinary calls are authenticated
+//! once.
 
 use async_stream::try_stream;
 use bytes::Bytes;
@@ -16,13 +17,13 @@ use super::convert::{self, Caller};
 use crate::pipeline::Engine;
 
 /// The number of bytes that are read without knowing the caller.
-const MAX_UNAUTHENTICATED: usize = 64 << 10;
+const MAX_UNAUTHENTICATED_BYTES: usize = 64 << 10;
 
 /// Wraps a call's body in the limit.
 pub(super) fn limit(engine: &Engine, call: http::Request<Body>) -> http::Request<Body> {
     let (mut parts, body) = call.into_parts();
     let metadata = MetadataMap::from_headers(std::mem::take(&mut parts.headers));
-    let caller = Caller::of(&metadata, &parts.extensions, engine);
+    let caller = Caller::new(&metadata, &parts.extensions, engine);
     parts.headers = metadata.into_headers();
     let engine = engine.clone();
     let authenticate = move || Box::pin(async move { engine.require_credentials(caller.into_credentials()).await });
@@ -37,12 +38,12 @@ where
     F: Future<Output = Result<(), Status>>,
 {
     try_stream! {
-        let (mut read, mut authenticate) = (0_usize, Some(authenticate));
+        let (mut bytes_read, mut authenticate) = (0_usize, Some(authenticate));
         while let Some(frame) = body.frame().await {
             let frame = frame?;
-            read = read.saturating_add(frame.data_ref().map_or(0, Bytes::len));
-            if let Some(authenticate) = authenticate.take_if(|_| read > MAX_UNAUTHENTICATED) {
-                authenticate().await.map_err(|status| convert::rejection(&status))?;
+            bytes_read = bytes_read.saturating_add(frame.data_ref().map_or(0, Bytes::len));
+            if let Some(authenticate) = authenticate.take_if(|_| bytes_read > MAX_UNAUTHENTICATED_BYTES) {
+                authenticate().await.map_err(|status| convert::grpc_status(&status))?;
             }
             yield frame;
         }
@@ -56,10 +57,10 @@ mod tests {
     use super::*;
 
     /// The code of each frame of a body of 32 KiB frames.
-    async fn read(count: usize, authenticated: Result<(), Status>) -> Vec<tonic::Code> {
+    async fn read(count: usize, auth_result: Result<(), Status>) -> Vec<tonic::Code> {
         let frame = |_| Ok::<_, tonic::Status>(Frame::data(Bytes::from(vec![0; 32 << 10])));
         let body = Body::new(StreamBody::new(futures::stream::iter(0..count).map(frame)));
-        let frames = frames(body, || async { authenticated });
+        let frames = frames(body, || async { auth_result });
         frames.map(|frame| frame.map_or_else(|status| status.code(), |_| tonic::Code::Ok)).collect().await
     }
 

@@ -30,7 +30,7 @@ pub(super) struct Caller {
 // === impl Caller ===
 
 impl Caller {
-    pub(super) fn of(metadata: &MetadataMap, extensions: &Extensions, engine: &Engine) -> Self {
+    pub(super) fn new(metadata: &MetadataMap, extensions: &Extensions, engine: &Engine) -> Self {
         let text = |name: &str| metadata.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned);
         let connection = extensions.get::<ConnectInfo>();
         let headers = metadata.clone().into_headers();
@@ -105,7 +105,7 @@ impl Caller {
             request.query = query(&options);
         }
         if info.name.is_empty() && matches!(info.verb.as_str(), "list" | "watch") {
-            info.name = request.pinned_name().unwrap_or_default();
+            info.name = request.selected_name().unwrap_or_default();
         }
         request.info = info;
         Ok(request)
@@ -135,7 +135,7 @@ pub(super) fn item(kind: &Kind, stored: &Arc<Stored>, metadata_only: bool) -> ap
     api::Item {
         object: match response_object(kind, stored.clone()) {
             ObjectBody::Stored(stored) if metadata_only => stored.encode_metadata(),
-            body => body.encode_unmanaged(),
+            body => body.encode_without_managed_fields(),
         },
         revision: stored.revision,
         cause: cause(stored),
@@ -151,13 +151,15 @@ pub(super) fn cause(stored: &Stored) -> Option<api::Cause> {
 /// The body, revision and cause of a response object.
 pub(super) fn object(body: &ObjectBody) -> (Bytes, i64, Option<api::Cause>) {
     match body {
-        ObjectBody::Stored(stored) => (body.encode_unmanaged(), stored.revision, cause(stored)),
-        ObjectBody::Value(value) => (body.encode_unmanaged(), i64::try_from(meta::revision(value)).unwrap_or(0), None),
+        ObjectBody::Stored(stored) => (body.encode_without_managed_fields(), stored.revision, cause(stored)),
+        ObjectBody::Value(value) => {
+            (body.encode_without_managed_fields(), i64::try_from(meta::revision(value)).unwrap_or(0), None)
+        }
     }
 }
 
 /// Builds a gRPC error with the Kubernetes Status in its details.
-pub(super) fn rejection(status: &Status) -> tonic::Status {
+pub(super) fn grpc_status(status: &Status) -> tonic::Status {
     let code = match status.code {
         400 | 415 | 422 => Code::InvalidArgument,
         401 => Code::Unauthenticated,
@@ -196,9 +198,9 @@ mod tests {
     #[test]
     fn error_carries_the_status() {
         let status = Status::bad_request("no\nway");
-        let rejected = rejection(&status);
-        assert_eq!(rejected.code(), Code::InvalidArgument);
-        assert_eq!(rejected.message(), "no way");
-        assert_eq!(serde_json::from_slice::<Status>(rejected.details()).unwrap(), status);
+        let error = grpc_status(&status);
+        assert_eq!(error.code(), Code::InvalidArgument);
+        assert_eq!(error.message(), "no way");
+        assert_eq!(serde_json::from_slice::<Status>(error.details()).unwrap(), status);
     }
 }

@@ -12,9 +12,9 @@ const MAX_PROGRESS_REQUESTS: usize = 16;
 /// Runs each selection as a task. The tasks end when this is dropped.
 pub(super) struct Selections {
     /// The latest selection for each id.
-    newest: HashMap<u64, Selection>,
+    latest: HashMap<u64, Selection>,
     running: JoinSet<u64>,
-    most: usize,
+    max_running: usize,
 }
 
 struct Selection {
@@ -22,13 +22,13 @@ struct Selection {
     /// Dropped to close the selection.
     progress_requests: Option<mpsc::Sender<()>>,
     /// Ready once it has sent its last event.
-    ended: oneshot::Receiver<()>,
+    done: oneshot::Receiver<()>,
 }
 
 impl Selections {
     /// Creates an empty set that allows at most `max` concurrent selections.
     pub(super) fn new(max: usize) -> Self {
-        Self { newest: HashMap::new(), running: JoinSet::new(), most: max }
+        Self { latest: HashMap::new(), running: JoinSet::new(), max_running: max }
     }
 
     /// Starts `work`, which receives the progress requests and ends when their channel closes. An existing selection
@@ -38,46 +38,50 @@ impl Selections {
         F: Future<Output = ()> + Send + 'static,
     {
         self.close(id);
-        self.forget_ended();
-        if self.running.len() >= self.most {
-            return Err(Status::too_many_requests(format!("a stream may have {} selections at most", self.most), 1));
+        self.reap_finished();
+        if self.running.len() >= self.max_running {
+            return Err(Status::too_many_requests(
+                format!("a stream may have at most {} selections", self.max_running),
+                1,
+            ));
         }
-        let before = self.newest.remove(&id);
-        let ((progress_requests, inbox), (end, ended)) = (mpsc::channel(MAX_PROGRESS_REQUESTS), oneshot::channel());
+        let previous = self.latest.remove(&id);
+        let ((progress_requests, progress_rx), (done_tx, done)) =
+            (mpsc::channel(MAX_PROGRESS_REQUESTS), oneshot::channel());
         // Boxed, because the task would otherwise reserve space for it twice.
-        let work = Box::pin(work(inbox));
+        let work = Box::pin(work(progress_rx));
         let task = self.running.spawn(async move {
-            if let Some(before) = before {
-                let _ = before.ended.await;
+            if let Some(previous) = previous {
+                let _ = previous.done.await;
             }
             work.await;
-            drop(end);
+            drop(done_tx);
             id
         });
-        self.newest.insert(id, Selection { task: task.id(), progress_requests: Some(progress_requests), ended });
+        self.latest.insert(id, Selection { task: task.id(), progress_requests: Some(progress_requests), done });
         Ok(())
     }
 
     /// Closes a selection.
     pub(super) fn close(&mut self, id: u64) {
-        if let Some(selection) = self.newest.get_mut(&id) {
+        if let Some(selection) = self.latest.get_mut(&id) {
             selection.progress_requests = None;
         }
     }
 
     /// Requests progress from a selection.
     pub(super) async fn request_progress(&self, id: u64) {
-        if let Some(Selection { progress_requests: Some(progress_requests), .. }) = self.newest.get(&id) {
+        if let Some(Selection { progress_requests: Some(progress_requests), .. }) = self.latest.get(&id) {
             let _ = progress_requests.send(()).await;
         }
     }
 
-    fn forget_ended(&mut self) {
-        while let Some(ended) = self.running.try_join_next_with_id() {
-            if let Ok((task, id)) = ended
-                && self.newest.get(&id).is_some_and(|selection| selection.task == task)
+    fn reap_finished(&mut self) {
+        while let Some(result) = self.running.try_join_next_with_id() {
+            if let Ok((task, id)) = result
+                && self.latest.get(&id).is_some_and(|selection| selection.task == task)
             {
-                self.newest.remove(&id);
+                self.latest.remove(&id);
             }
         }
     }
@@ -89,7 +93,7 @@ mod tests {
 
     #[tokio::test]
     async fn reuses_ids_in_order_and_limits_selections() {
-        let (log, mut message) = mpsc::unbounded_channel();
+        let (log, mut log_rx) = mpsc::unbounded_channel();
         let work = |name: &'static str| {
             let log = log.clone();
             move |mut progress_requests: mpsc::Receiver<()>| async move {
@@ -105,10 +109,10 @@ mod tests {
         selections.open(1, work("new")).unwrap();
         assert_eq!(selections.open(2, work("other")).unwrap_err().code, 429);
         selections.request_progress(1).await;
-        assert_eq!([message.recv().await, message.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
+        assert_eq!([log_rx.recv().await, log_rx.recv().await], [Some(("old", "closed")), Some(("new", "progress"))]);
         // The old selection frees its slot when it ends, without affecting the new one.
         selections.open(2, work("other")).unwrap();
         selections.request_progress(1).await;
-        assert_eq!(message.recv().await, Some(("new", "progress")));
+        assert_eq!(log_rx.recv().await, Some(("new", "progress")));
     }
 }

@@ -24,16 +24,16 @@ use trireme_service::tls;
 use super::convert::{self, Caller};
 use super::{body_limit, watch};
 use crate::contract::Body;
-use crate::pipeline::{ApiResponse, Engine, ListResponse, PANICKED, Served};
+use crate::pipeline::{ApiResponse, Completion, Engine, ListResponse, PANIC_MESSAGE};
 
 /// The maximum size of a client's message: a body and its options.
-const MAX_REQUEST: usize = 4 << 20;
+const MAX_REQUEST_BYTES: usize = 4 << 20;
 /// The maximum number of concurrent calls on a connection, as upstream's `--http2-max-streams-per-connection`.
 const MAX_STREAMS: u32 = 1000;
 /// The maximum size of a call's metadata.
-const MAX_METADATA: u32 = 128 << 10;
+const MAX_METADATA_BYTES: u32 = 128 << 10;
 /// A chunk of a list is sent when it grows past this.
-const CHUNK: usize = 512 << 10;
+const LIST_CHUNK_BYTES: usize = 512 << 10;
 /// The minimum age at which a connection is closed; the maximum is 1.5 times this. Reconnecting spreads clients over
 /// API servers.
 const MIN_CONNECTION_AGE: Duration = Duration::from_secs(3600);
@@ -66,15 +66,15 @@ impl Listener {
     /// Serves until `shutdown`.
     pub(crate) async fn run(self, shutdown: CancellationToken) -> Result<(), tonic::transport::Error> {
         let mut incoming = tls::incoming(self.listener, Some(self.tls));
-        let (listeners, inboxes): (Vec<_>, Vec<_>) = (0..CONNECTION_AGES).map(|_| mpsc::channel(1)).unzip();
-        let servers = connection_ages().into_iter().zip(inboxes).map(|(max_age, inbox)| {
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..CONNECTION_AGES).map(|_| mpsc::channel(1)).unzip();
+        let servers = connection_ages().into_iter().zip(receivers).map(|(max_age, receiver)| {
             let service = ResourcesServer::new(Service { engine: self.engine.clone(), shutdown: shutdown.clone() })
-                .max_decoding_message_size(MAX_REQUEST)
+                .max_decoding_message_size(MAX_REQUEST_BYTES)
                 .max_encoding_message_size(usize::MAX);
             let engine = self.engine.clone();
             tonic::transport::Server::builder()
                 .max_concurrent_streams(MAX_STREAMS)
-                .http2_max_header_list_size(MAX_METADATA)
+                .http2_max_header_list_size(MAX_METADATA_BYTES)
                 .http2_keepalive_interval(Some(Duration::from_secs(10)))
                 .http2_keepalive_timeout(Some(Duration::from_secs(10)))
                 .max_connection_age(max_age)
@@ -83,29 +83,29 @@ impl Listener {
                 .initial_connection_window_size(4 << 20)
                 .layer(MapRequestLayer::new(move |call| body_limit::limit(&engine, call)))
                 .add_service(service)
-                .serve_with_incoming_shutdown(ReceiverStream::new(inbox), shutdown.clone().cancelled_owned())
+                .serve_with_incoming_shutdown(ReceiverStream::new(receiver), shutdown.clone().cancelled_owned())
         });
-        let spread = async {
-            for listener in listeners.iter().cycle() {
+        let distribute = async {
+            for sender in senders.iter().cycle() {
                 let Some(connection) = incoming.next().await else { break };
                 // A server that has stopped accepts no more connections.
-                let _ = listener.send(connection).await;
+                let _ = sender.send(connection).await;
             }
             // The servers stop by themselves.
             std::future::pending::<()>().await;
         };
         tokio::select! {
-            served = try_join_all(servers) => served.map(|_| ()),
-            () = spread => Ok(()),
+            result = try_join_all(servers) => result.map(|_| ()),
+            () = distribute => Ok(()),
         }
     }
 }
 
 /// Returns distinct connection lifetimes, one from each part of the range.
 fn connection_ages() -> Vec<Duration> {
-    let part = 0.5 / CONNECTION_AGES as f64;
+    let step = 0.5 / CONNECTION_AGES as f64;
     (0..CONNECTION_AGES)
-        .map(|n| MIN_CONNECTION_AGE.mul_f64(1.0 + part * (n as f64 + rand::rng().random_range(0.0..1.0))))
+        .map(|n| MIN_CONNECTION_AGE.mul_f64(1.0 + step * (n as f64 + rand::rng().random_range(0.0..1.0))))
         .collect()
 }
 
@@ -116,21 +116,21 @@ type Reply<T> = Result<Response<T>, tonic::Status>;
 #[tonic::async_trait]
 impl Resources for Service {
     async fn r#do(&self, call: Request<api::Request>) -> Reply<api::Answer> {
-        let caller = Caller::of(call.metadata(), call.extensions(), &self.engine);
-        let Served { context, outcome } = self.serve(&caller, call.into_inner()).await?;
+        let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
+        let Completion { context, outcome } = self.serve(&caller, call.into_inner()).await?;
         let mut response = api::Answer { warnings: context.warnings(), code: 200, ..api::Answer::default() };
-        match outcome.map_err(|rejection| convert::rejection(&rejection))? {
+        match outcome.map_err(|rejection| convert::grpc_status(&rejection))? {
             ApiResponse::Object(object) => {
                 (response.body, response.revision, response.cause) = convert::object(&object.object);
-                response.revision = response.revision.max(context.written());
+                response.revision = response.revision.max(context.written_revision());
                 response.code = u32::from(object.code);
             }
             ApiResponse::Status(status) => {
                 response.body = serde_json::to_vec(&*status).unwrap_or_default().into();
-                response.revision = context.written();
+                response.revision = context.written_revision();
             }
             ApiResponse::List(list) => {
-                response.revision = list.revision.max(context.written());
+                response.revision = list.revision.max(context.written_revision());
                 let body = serde_json::json!({
                     "kind": list.kind.list_kind,
                     "apiVersion": list.kind.api_version(),
@@ -153,11 +153,11 @@ impl Resources for Service {
     type ListStream = Pin<Box<dyn Stream<Item = Result<api::ListChunk, tonic::Status>> + Send>>;
 
     async fn list(&self, call: Request<api::Request>) -> Reply<Self::ListStream> {
-        let caller = Caller::of(call.metadata(), call.extensions(), &self.engine);
+        let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
         let mut message = call.into_inner();
         message.verb = "list".to_owned();
         let metadata_only = message.metadata_only;
-        match self.serve(&caller, message).await?.outcome.map_err(|rejection| convert::rejection(&rejection))? {
+        match self.serve(&caller, message).await?.outcome.map_err(|rejection| convert::grpc_status(&rejection))? {
             ApiResponse::List(list) => {
                 let (sender, chunks) = mpsc::channel(2);
                 tokio::spawn(send_list(*list, metadata_only, sender));
@@ -170,7 +170,7 @@ impl Resources for Service {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<api::WatchEvent, tonic::Status>> + Send>>;
 
     async fn watch(&self, call: Request<Streaming<api::WatchRequest>>) -> Reply<Self::WatchStream> {
-        let caller = Caller::of(call.metadata(), call.extensions(), &self.engine);
+        let caller = Caller::new(call.metadata(), call.extensions(), &self.engine);
         let events = watch::serve(self.engine.clone(), caller, call.into_inner());
         // An open stream would keep its client on this server, whose cache has stopped, until the process exits.
         let events = ReceiverStream::new(events).take_until(self.shutdown.clone().cancelled_owned());
@@ -179,11 +179,11 @@ impl Resources for Service {
 }
 
 impl Service {
-    async fn serve(&self, caller: &Caller, message: api::Request) -> Result<Served, tonic::Status> {
-        let request = caller.request(message).map_err(|rejection| convert::rejection(&rejection))?;
-        let served = AssertUnwindSafe(self.engine.serve(&request)).catch_unwind().await;
+    async fn serve(&self, caller: &Caller, message: api::Request) -> Result<Completion, tonic::Status> {
+        let request = caller.request(message).map_err(|rejection| convert::grpc_status(&rejection))?;
+        let result = AssertUnwindSafe(self.engine.serve(&request)).catch_unwind().await;
         // The panic's own message is in the log.
-        served.map_err(|_| convert::rejection(&Status::internal(PANICKED)))
+        result.map_err(|_| convert::grpc_status(&Status::internal(PANIC_MESSAGE)))
     }
 }
 
@@ -195,7 +195,7 @@ async fn send_list(list: ListResponse, metadata_only: bool, out: mpsc::Sender<Re
         let item = convert::item(&list.kind, stored, metadata_only);
         size += item.object.len();
         chunk.items.push(item);
-        if size >= CHUNK {
+        if size >= LIST_CHUNK_BYTES {
             size = 0;
             let full =
                 std::mem::replace(&mut chunk, api::ListChunk { revision: list.revision, ..api::ListChunk::default() });
@@ -224,9 +224,9 @@ mod tests {
                 .all(|max_age| (MIN_CONNECTION_AGE..MIN_CONNECTION_AGE.mul_f64(1.5)).contains(max_age)),
             "{connection_ages:?}"
         );
-        let apart = |pair: &[Duration]| pair[1] > pair[0];
+        let is_increasing = |pair: &[Duration]| pair[1] > pair[0];
         assert!(
-            connection_ages.windows(2).all(apart)
+            connection_ages.windows(2).all(is_increasing)
                 && connection_ages[CONNECTION_AGES - 1] - connection_ages[0] > MIN_CONNECTION_AGE / 4,
             "{connection_ages:?}"
         );

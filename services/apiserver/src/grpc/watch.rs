@@ -10,7 +10,7 @@ use tokio::time::timeout_at;
 use trireme_machinery::status::Status;
 use trireme_proto::resources::v1 as api;
 use trireme_proto::resources::v1::watch_event::Type;
-use trireme_proto::resources::v1::watch_request::Request as Ask;
+use trireme_proto::resources::v1::watch_request::Request as WatchCommand;
 
 use super::convert::{self, Caller};
 use super::selections::Selections;
@@ -19,18 +19,18 @@ use crate::pipeline::{ApiResponse, Engine, WatchItem, Watcher};
 use crate::storage::read_index::ReadIndex;
 
 /// The maximum number of events queued for the connection.
-const QUEUE: usize = 64;
+const MAX_QUEUED_EVENTS: usize = 64;
 /// The maximum size of a selection, which consists of names and selectors.
-const MAX_SELECTION: usize = 64 << 10;
+const MAX_SELECTION_BYTES: usize = 64 << 10;
 /// The maximum number of concurrent selections per stream: more than a worker needs for every kind in every shard.
 const MAX_SELECTIONS: usize = 16_384;
 
 pub(super) type Events = mpsc::Receiver<Result<api::WatchEvent, tonic::Status>>;
-type Out = mpsc::Sender<Result<api::WatchEvent, tonic::Status>>;
+type EventSender = mpsc::Sender<Result<api::WatchEvent, tonic::Status>>;
 
 /// Serves a stream of selections until the client ends it.
 pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streaming<api::WatchRequest>) -> Events {
-    let (out, events) = mpsc::channel(QUEUE);
+    let (out, events) = mpsc::channel(MAX_QUEUED_EVENTS);
     tokio::spawn(async move {
         let mut selections = Selections::new(MAX_SELECTIONS);
         loop {
@@ -40,14 +40,16 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streami
             };
             let Some(Ok(message)) = message else { return };
             match message.request {
-                Some(Ask::Open(open)) => {
+                Some(WatchCommand::Open(open)) => {
                     let (id, selection) = (open.id, open.selection.unwrap_or_default());
-                    if selection.encoded_len() > MAX_SELECTION || !selection.body.is_empty() {
+                    if selection.encoded_len() > MAX_SELECTION_BYTES || !selection.body.is_empty() {
                         selections.close(id);
                         reject(
                             &out,
                             id,
-                            &Status::request_entity_too_large(format!("limit is {MAX_SELECTION}, without a body")),
+                            &Status::request_entity_too_large(format!(
+                                "limit is {MAX_SELECTION_BYTES}, without a body"
+                            )),
                         )
                         .await;
                         continue;
@@ -56,16 +58,22 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streami
                     // wait in memory with its request.
                     drop(out.reserve().await);
                     let work = |progress_requests| {
-                        let work =
-                            select(engine.clone(), caller.clone(), id, selection, progress_requests, out.clone());
-                        guarded(work, id, out.clone())
+                        let work = run_selection(
+                            engine.clone(),
+                            caller.clone(),
+                            id,
+                            selection,
+                            progress_requests,
+                            out.clone(),
+                        );
+                        catch_panic(work, id, out.clone())
                     };
                     if let Err(rejection) = selections.open(id, work) {
                         reject(&out, id, &rejection).await;
                     }
                 }
-                Some(Ask::Close(close)) => selections.close(close.id),
-                Some(Ask::Progress(progress)) => selections.request_progress(progress.id).await,
+                Some(WatchCommand::Close(close)) => selections.close(close.id),
+                Some(WatchCommand::Progress(progress)) => selections.request_progress(progress.id).await,
                 None => {}
             }
         }
@@ -74,7 +82,7 @@ pub(super) fn serve(engine: Engine, caller: Caller, mut requests: tonic::Streami
 }
 
 /// Ends a selection that panics with an error, so that its client does not wait for events forever.
-async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
+async fn catch_panic(work: impl Future<Output = ()>, id: u64, out: EventSender) {
     if AssertUnwindSafe(work).catch_unwind().await.is_err() {
         // The panic's own message is in the log.
         tracing::error!(id, "watch panicked");
@@ -84,13 +92,13 @@ async fn guarded(work: impl Future<Output = ()>, id: u64, out: Out) {
 }
 
 /// Runs one selection, from its request to its end.
-async fn select(
+async fn run_selection(
     engine: Engine,
     caller: Caller,
     id: u64,
     mut selection: api::Request,
     mut progress_requests: mpsc::Receiver<()>,
-    out: Out,
+    out: EventSender,
 ) {
     selection.verb = "watch".to_owned();
     let metadata_only = selection.metadata_only;
@@ -105,24 +113,24 @@ async fn select(
         Err(rejection) => return reject(&out, id, &rejection).await,
     };
     let event = |watcher: &Watcher, item: &WatchItem| event(watcher, id, item, metadata_only);
-    let notify_closed = follow(&engine.reads, watcher, event, &mut progress_requests, &out).await;
+    let notify_closed = forward_events(&engine.read_index, watcher, event, &mut progress_requests, &out).await;
     if notify_closed {
         let closed = api::WatchEvent { id, r#type: Type::Closed.into(), ..api::WatchEvent::default() };
         let _ = out.send(Ok(closed)).await;
     }
 }
 
-async fn reject(out: &Out, id: u64, rejection: &Status) {
-    let _ = out.send(Ok(error(id, rejection))).await;
+async fn reject(out: &EventSender, id: u64, rejection: &Status) {
+    let _ = out.send(Ok(error_event(id, rejection))).await;
 }
 
 /// Forwards events. Returns whether the client should be notified that the watch ended.
-async fn follow(
+async fn forward_events(
     reads: &ReadIndex,
     mut watcher: Watcher,
     event: impl Fn(&Watcher, &WatchItem) -> api::WatchEvent,
     progress_requests: &mut mpsc::Receiver<()>,
-    out: &Out,
+    out: &EventSender,
 ) -> bool {
     loop {
         let item = tokio::select! {
@@ -143,23 +151,23 @@ async fn follow(
             },
         };
         let Some(item) = item else { return true };
-        let last = matches!(item, WatchItem::Error(_));
+        let is_last = matches!(item, WatchItem::Error(_));
         // Encode only once there is capacity. Until then all selections share the object.
-        let room = match timeout_at(watcher.stall_deadline(), out.reserve()).await {
-            Ok(Ok(room)) => room,
+        let permit = match timeout_at(watcher.stall_deadline(), out.reserve()).await {
+            Ok(Ok(permit)) => permit,
             Ok(Err(_)) => return false,
             // The client is not reading, and the watch has timed out.
             Err(_) => return true,
         };
-        room.send(Ok(event(&watcher, &item)));
-        if last {
+        permit.send(Ok(event(&watcher, &item)));
+        if is_last {
             return false;
         }
     }
 }
 
 fn event(watcher: &Watcher, id: u64, item: &WatchItem, metadata_only: bool) -> api::WatchEvent {
-    let bare =
+    let empty_event =
         |kind: Type, revision: i64| api::WatchEvent { id, r#type: kind.into(), revision, ..api::WatchEvent::default() };
     match item {
         WatchItem::Event(change, stored) => {
@@ -172,18 +180,18 @@ fn event(watcher: &Watcher, id: u64, item: &WatchItem, metadata_only: bool) -> a
             api::WatchEvent { id, r#type: kind.into(), object, revision, cause }
         }
         WatchItem::Bookmark(revision, initial) => {
-            let object = if *initial { Bytes::from_static(INITIAL_END) } else { Bytes::new() };
-            api::WatchEvent { object, ..bare(Type::Bookmark, *revision) }
+            let object = if *initial { Bytes::from_static(INITIAL_EVENTS_END) } else { Bytes::new() };
+            api::WatchEvent { object, ..empty_event(Type::Bookmark, *revision) }
         }
-        WatchItem::Progress(revision) => bare(Type::Progress, *revision),
-        WatchItem::Error(status) => error(id, status),
+        WatchItem::Progress(revision) => empty_event(Type::Progress, *revision),
+        WatchItem::Error(status) => error_event(id, status),
     }
 }
 
 /// The object of the bookmark that follows the initial events.
-const INITIAL_END: &[u8] = br#"{"metadata":{"annotations":{"k8s.io/initial-events-end":"true"}}}"#;
+const INITIAL_EVENTS_END: &[u8] = br#"{"metadata":{"annotations":{"k8s.io/initial-events-end":"true"}}}"#;
 
-fn error(id: u64, status: &Status) -> api::WatchEvent {
+fn error_event(id: u64, status: &Status) -> api::WatchEvent {
     let object = serde_json::to_vec(status).unwrap_or_default().into();
     api::WatchEvent { id, r#type: Type::Error.into(), object, ..api::WatchEvent::default() }
 }
@@ -195,7 +203,7 @@ mod tests {
     #[tokio::test]
     async fn panicking_selection_reports_an_error() {
         let (out, mut events) = mpsc::channel(1);
-        guarded(async { panic!("of the test") }, 7, out).await;
+        catch_panic(async { panic!("test panic") }, 7, out).await;
         let event = events.recv().await.unwrap().unwrap();
         assert_eq!((event.id, event.r#type()), (7, Type::Error));
         let status: Status = serde_json::from_slice(&event.object).unwrap();

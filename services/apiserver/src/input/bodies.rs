@@ -6,7 +6,7 @@ use trireme_kinds::{Kind, NoHooks, Registry, connect};
 use trireme_machinery::gvk::GroupVersionKind;
 
 /// The kinds of subresource request bodies.
-pub(crate) struct Bodies {
+pub(crate) struct BodyKinds {
     /// `authentication.k8s.io/v1` TokenRequest.
     pub(crate) token_request: Arc<Kind>,
     /// `policy/v1` Eviction.
@@ -15,29 +15,29 @@ pub(crate) struct Bodies {
     pub(crate) binding: Arc<Kind>,
 }
 
-impl Bodies {
+impl BodyKinds {
     /// Finds their types in the registry's schema.
     #[must_use]
     pub(crate) fn new(registry: &Registry) -> Option<Self> {
         Some(Self {
-            token_request: body(registry, "authentication.k8s.io", "authentication", "TokenRequest")?,
-            eviction: body(registry, "policy", "policy", "Eviction")?,
+            token_request: body_kind(registry, "authentication.k8s.io", "authentication", "TokenRequest")?,
+            eviction: body_kind(registry, "policy", "policy", "Eviction")?,
             binding: registry.by_kind("", "v1", "Binding")?,
         })
     }
 }
 
 /// Looks up the kind of a body that belongs to no resource. Returns `None` if there is no such type.
-pub(crate) fn of(registry: &Registry, gvk: &GroupVersionKind) -> Option<Arc<Kind>> {
+pub(crate) fn find_kind(registry: &Registry, gvk: &GroupVersionKind) -> Option<Arc<Kind>> {
     let package = if gvk.group.is_empty() { "core" } else { gvk.group.split('.').next()? };
     let kind = registry.by_kind(&gvk.group, &gvk.version, &gvk.kind);
-    kind.or_else(|| body(registry, &gvk.group, package, &gvk.kind)).or_else(|| connect::options(gvk))
+    kind.or_else(|| body_kind(registry, &gvk.group, package, &gvk.kind)).or_else(|| connect::options(gvk))
 }
 
-fn body(registry: &Registry, group: &str, package: &str, name: &str) -> Option<Arc<Kind>> {
+fn body_kind(registry: &Registry, group: &str, package: &str, name: &str) -> Option<Arc<Kind>> {
     let ty = registry.schema().find(&format!("io.k8s.api.{package}.v1.{name}"))?;
     // The resource-specific fields are left empty.
-    let like = registry.iter().next()?;
+    let template = registry.iter().next()?;
     Some(Arc::new(Kind {
         group: group.to_owned(),
         version: "v1".to_owned(),
@@ -55,6 +55,6 @@ fn body(registry: &Registry, group: &str, package: &str, name: &str) -> Option<A
         schema: registry.schema().clone(),
         ty,
         hooks: Arc::new(NoHooks),
-        ..like.as_ref().clone()
+        ..template.as_ref().clone()
     }))
 }

@@ -8,53 +8,53 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 use trireme_machinery::{Error, go, tree};
 
-use super::options::{Validation, WriteOptions, media_type};
-use super::{extent, revision_data, text};
+use super::options::{FieldValidation, WriteOptions, media_type};
+use super::{limits, revision_data, text};
 use crate::contract::{Context, Request};
 
 /// The accepted content types of an object body.
-const ACCEPTED: [&str; 3] = ["application/json", "application/yaml", PROTOBUF];
+const ACCEPTED_MEDIA_TYPES: [&str; 3] = ["application/json", "application/yaml", PROTOBUF];
 pub(crate) const PROTOBUF: &str = "application/vnd.kubernetes.protobuf";
 
 /// Decodes and defaults the request's body as an object of `kind`. Unknown and duplicate fields are reported as
 /// `fieldValidation` specifies.
 pub fn body(context: &Context, kind: &Kind, request: &Request) -> Result<Value, Status> {
     let options = WriteOptions::read(request, "CreateOptions")?;
-    object(context, kind, request, options.validation)
+    decode_object(context, kind, request, options.validation)
 }
 
 /// Decodes the body using options that are already parsed.
-pub(crate) fn object(
+pub(crate) fn decode_object(
     context: &Context,
     kind: &Kind,
     request: &Request,
-    validation: Validation,
+    validation: FieldValidation,
 ) -> Result<Value, Status> {
     let parsed = parse(kind, request)?;
     check_type(kind, &parsed.value, &request.body)?;
     let Parsed { mut value, duplicates, too_deep } = parsed;
-    extent::check(&value, None)?;
+    limits::check(&value, None)?;
     if request.info.verb == "update" {
-        keep_reset(kind, &mut value);
+        preserve_managed_fields_reset(kind, &mut value);
     }
-    let empties = Empties::of(kind, &value);
+    let empty_fields = Empties::of(kind, &value);
     let (mut value, unknown) = decode(kind, value, validation.strictness())?;
-    if too_deep && is_cut_off(&value) {
+    if too_deep && is_truncated(&value) {
         return Err(codec::unrecognized(&kind.kind, &Error::Json(TOO_DEEP.to_owned()), &request.body));
     }
     let strict_errors = match format(&request.content_type) {
-        Ok(Format::Json) => text::in_order(&request.body, duplicates, unknown),
+        Ok(Format::Json) => text::sort_errors(&request.body, duplicates, unknown),
         // For YAML, all duplicates are reported first, followed by the unknown fields of the converted JSON in sorted
         // order.
         _ => duplicates.into_iter().chain(unknown).collect(),
     };
     match validation {
-        Validation::Strict if !strict_errors.is_empty() => return Err(kind.strict_refusal(&strict_errors)),
-        Validation::Warn => strict_errors.into_iter().for_each(|text| context.warn(text)),
-        Validation::Strict | Validation::Ignore => {}
+        FieldValidation::Strict if !strict_errors.is_empty() => return Err(kind.strict_decoding_error(&strict_errors)),
+        FieldValidation::Warn => strict_errors.into_iter().for_each(|text| context.warn(text)),
+        FieldValidation::Strict | FieldValidation::Ignore => {}
     }
-    complete(context, kind, &mut value, empties);
-    if let Some(data) = revision_data::of(kind, &request.body) {
+    apply_defaults(context, kind, &mut value, empty_fields);
+    if let Some(data) = revision_data::extract(kind, &request.body) {
         context.record_raw_data(data);
     }
     context.record_object(&value);
@@ -62,21 +62,21 @@ pub(crate) fn object(
 }
 
 /// `managedFields: []` clears a built-in object's managers, as `[{}]` does. Only the latter survives decoding.
-pub(crate) fn keep_reset(kind: &Kind, sent: &mut Value) {
+pub(crate) fn preserve_managed_fields_reset(kind: &Kind, object: &mut Value) {
     if kind.custom.is_none()
-        && let Some(Value::Array(managers)) = tree::get_mut(sent, &["metadata", "managedFields"])
-        && managers.is_empty()
+        && let Some(Value::Array(entries)) = tree::get_mut(object, &["metadata", "managedFields"])
+        && entries.is_empty()
     {
-        managers.push(Value::Object(serde_json::Map::new()));
+        entries.push(Value::Object(serde_json::Map::new()));
     }
 }
 
 /// Applies defaults to the request's decoded object. The defaults, and later the kind's rules, see which fields were
 /// sent empty.
-pub(crate) fn complete(context: &Context, kind: &Kind, value: &mut Value, empties: Empties) {
-    empties.put_back(value);
+pub(crate) fn apply_defaults(context: &Context, kind: &Kind, value: &mut Value, empty_fields: Empties) {
+    empty_fields.put_back(value);
     kind.default(value);
-    context.sent_empty(empties);
+    context.record_empty_fields(empty_fields);
 }
 
 /// Upstream's message for a body that exceeds its nesting limit.
@@ -84,27 +84,27 @@ pub(crate) const TOO_DEEP: &str = "invalid character '{' exceeded max depth";
 
 /// 400: the object would be nested too deeply to store.
 pub(crate) fn too_deep() -> Status {
-    Status::bad_request(format!("the object exceeded max depth of {}", codec::KEPT_DEPTH))
+    Status::bad_request(format!("the object exceeded max depth of {}", codec::MAX_RETAINED_DEPTH))
 }
 
 /// Whether parsing truncated a part of the body that decoding kept. Only free-form fields nest that deeply, and their
 /// data would be lost.
-pub(crate) fn is_cut_off(value: &Value) -> bool {
+pub(crate) fn is_truncated(value: &Value) -> bool {
     // The null that replaces the truncated part may have been dropped, and its enclosing map with it.
-    extent::reaches(value, codec::KEPT_DEPTH - 2)
+    limits::reaches_depth(value, codec::MAX_RETAINED_DEPTH - 2)
 }
 
 /// Decodes an object of the right type, and returns the dropped fields. Applies no defaults.
 pub(crate) fn decode(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
-    Ok(completed(kind, kind.decode(value, strictness)?))
+    Ok(with_type_meta(kind, kind.decode(value, strictness)?))
 }
 
 /// Decodes the result of a strategic merge patch in the same way.
 pub(crate) fn restore(kind: &Kind, value: Value, strictness: Strictness) -> Result<(Value, Vec<String>), Status> {
-    Ok(completed(kind, kind.restore(value, strictness)?))
+    Ok(with_type_meta(kind, kind.restore(value, strictness)?))
 }
 
-fn completed(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value, Vec<String>) {
+fn with_type_meta(kind: &Kind, (mut value, unknown): (Value, Vec<String>)) -> (Value, Vec<String>) {
     if let Value::Object(map) = &mut value {
         map.insert("apiVersion".to_owned(), Value::String(kind.api_version()));
         map.insert("kind".to_owned(), Value::String(kind.kind.clone()));
@@ -121,9 +121,9 @@ pub(crate) fn parse(kind: &Kind, request: &Request) -> Result<Parsed, Status> {
     let body = &request.body;
     if media_type(&request.content_type) == PROTOBUF {
         let rejected = |error: Error| codec::unrecognized(&kind.kind, &error, body);
-        let unknown = protobuf::open(body).map_err(rejected)?;
-        let named = (unknown.api_version.as_str(), unknown.kind.as_str());
-        let mut value = if named == (kind.api_version().as_str(), kind.kind.as_str()) {
+        let unknown = protobuf::decode_envelope(body).map_err(rejected)?;
+        let declared_type = (unknown.api_version.as_str(), unknown.kind.as_str());
+        let mut value = if declared_type == (kind.api_version().as_str(), kind.kind.as_str()) {
             protobuf::decode(&kind.schema, kind.ty, unknown.raw).map_err(rejected)?
         } else {
             // The declared type determines the error.
@@ -141,38 +141,38 @@ pub(crate) fn format(content_type: &str) -> Result<Format, Status> {
     match media_type(content_type) {
         "" | "application/json" => Ok(Format::Json),
         "application/yaml" => Ok(Format::Yaml),
-        _ => Err(Status::unsupported_media_type(ACCEPTED)),
+        _ => Err(Status::unsupported_media_type(ACCEPTED_MEDIA_TYPES)),
     }
 }
 
 /// Checks that the object's declared type is the one that the path requires.
 fn check_type(kind: &Kind, value: &Value, body: &[u8]) -> Result<(), Status> {
-    let (api_version, named) =
+    let (api_version, kind_name) =
         codec::version_kind(value).map_err(|error: Error| codec::unrecognized(&kind.kind, &error, body))?;
-    let wanted = kind.api_version();
-    let api_version = if api_version.is_empty() { wanted.as_str() } else { api_version };
-    let named = if named.is_empty() { kind.kind.as_str() } else { named };
-    if api_version == wanted && named == kind.kind {
+    let expected = kind.api_version();
+    let api_version = if api_version.is_empty() { expected.as_str() } else { api_version };
+    let kind_name = if kind_name.is_empty() { kind.kind.as_str() } else { kind_name };
+    if api_version == expected && kind_name == kind.kind {
         return Ok(());
     }
     let (group, version) = split_api_version(api_version);
-    let found = GroupVersionKind::new(group, version, named);
-    let other = Registry::builtin().by_kind(group, version, named);
+    let found = GroupVersionKind::new(group, version, kind_name);
+    let other = Registry::builtin().by_kind(group, version, kind_name);
     if other.is_some_and(|other| other.group == kind.group && other.kind == kind.kind) {
         let reason =
-            format!("the API version in the data ({api_version}) does not match the expected API version ({wanted})");
+            format!("the API version in the data ({api_version}) does not match the expected API version ({expected})");
         return Err(Status::bad_request(reason));
     }
-    let reason = wrong_type(kind, api_version, named, "pkg/api/legacyscheme/scheme.go:30");
+    let reason = wrong_type_message(kind, api_version, kind_name, "pkg/api/legacyscheme/scheme.go:30");
     Err(codec::cannot_be_handled(&found, &kind.kind, &reason))
 }
 
 /// The message for an object of another type than this kind. `scheme` is upstream's name for the scheme it searches.
-pub(crate) fn wrong_type(kind: &Kind, api_version: &str, named: &str, scheme: &str) -> String {
+pub(crate) fn wrong_type_message(kind: &Kind, api_version: &str, kind_name: &str, scheme: &str) -> String {
     let (group, version) = split_api_version(api_version);
-    let Some(other) = Registry::builtin().by_kind(group, version, named) else {
-        let (named, version, scheme) = (go::quote(named), go::quote(api_version), go::quote(scheme));
-        return format!("no kind {named} is registered for version {version} in scheme {scheme}");
+    let Some(other) = Registry::builtin().by_kind(group, version, kind_name) else {
+        let (kind_name, version, scheme) = (go::quote(kind_name), go::quote(api_version), go::quote(scheme));
+        return format!("no kind {kind_name} is registered for version {version} in scheme {scheme}");
     };
     let package = match kind.group.split('.').next().unwrap_or_default() {
         "" => "core",

@@ -13,16 +13,16 @@ use super::options::media_type;
 use crate::contract::Request;
 
 const KIND: &str = "DeleteOptions";
-const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
+const TYPE_NAME: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
 /// The default API version of a body.
-const VERSION: &str = "meta.k8s.io/v1";
+const DEFAULT_API_VERSION: &str = "meta.k8s.io/v1";
 /// Upstream's name for the scheme in which it looks up the kind.
 const SCHEME: &str = "pkg/runtime/scheme.go:111";
 
-/// The scheme's other kinds besides DeleteOptions: those in any version, and those only in [`VERSION`].
-const UNVERSIONED: [&str; 7] =
+/// The scheme's other kinds besides DeleteOptions: those in any version, and those only in [`DEFAULT_API_VERSION`].
+const UNVERSIONED_KINDS: [&str; 7] =
     ["CreateOptions", "UpdateOptions", "Status", "APIVersions", "APIGroupList", "APIGroup", "APIResourceList"];
-const VERSIONED: [&str; 8] = [
+const VERSIONED_KINDS: [&str; 8] = [
     "ListOptions",
     "GetOptions",
     "PatchOptions",
@@ -41,9 +41,9 @@ pub(crate) fn read(request: &Request) -> Result<Option<Value>, Status> {
     }
     let rejected = |error: Error| Status::bad_request(parse_error(&error));
     let schema = Registry::builtin().schema();
-    let ty = schema.find(TYPE).ok_or_else(|| Status::internal("DeleteOptions has no schema"))?;
+    let ty = schema.find(TYPE_NAME).ok_or_else(|| Status::internal("DeleteOptions has no schema"))?;
     if media_type(&request.content_type) == PROTOBUF {
-        let unknown = protobuf::open(body).map_err(rejected)?;
+        let unknown = protobuf::decode_envelope(body).map_err(rejected)?;
         check_type(&unknown.api_version, &unknown.kind, body)?;
         return protobuf::decode(schema, ty, unknown.raw).map(Some).map_err(rejected);
     }
@@ -72,14 +72,14 @@ fn check_type(api_version: &str, kind: &str, body: &[u8]) -> Result<(), Status> 
         return Ok(());
     }
     let api_version = match split_api_version(api_version) {
-        ("", "") | ("meta.k8s.io", "") => VERSION,
+        ("", "") | ("meta.k8s.io", "") => DEFAULT_API_VERSION,
         (_, "") => {
             let body = String::from_utf8_lossy(body);
             return Err(Status::bad_request(format!("Object 'apiVersion' is missing in '{body}'")));
         }
         _ => api_version.trim_start_matches('/'),
     };
-    if UNVERSIONED.contains(&kind) || (api_version == VERSION && VERSIONED.contains(&kind)) {
+    if UNVERSIONED_KINDS.contains(&kind) || (api_version == DEFAULT_API_VERSION && VERSIONED_KINDS.contains(&kind)) {
         return Err(Status::bad_request(format!("converting (v1.{kind}) to (v1.{KIND}): unknown conversion")));
     }
     let (kind, version) = (go::quote(kind), go::quote(api_version));
@@ -91,7 +91,7 @@ fn check_type(api_version: &str, kind: &str, body: &[u8]) -> Result<(), Status> 
 mod tests {
     use super::*;
 
-    fn rejection(content_type: &str, body: &'static str) -> Option<String> {
+    fn error_message(content_type: &str, body: &'static str) -> Option<String> {
         let request = Request { content_type: content_type.to_owned(), body: body.into(), ..Request::default() };
         read(&request).err().map(|status| {
             assert_eq!(status.code, 400, "{body}");
@@ -102,7 +102,7 @@ mod tests {
     /// The messages of upstream's own codec for the same bodies.
     #[test]
     fn rejects_other_kinds() {
-        for (body, reported) in [
+        for (body, expected) in [
             (
                 "garbage",
                 "couldn't get version/kind; json parse error: invalid character 'g' looking for beginning of value",
@@ -162,14 +162,14 @@ mod tests {
                 "json: cannot unmarshal string into Go struct field DeleteOptions.orphanDependents of type bool",
             ),
         ] {
-            assert_eq!(rejection("application/json", body).as_deref(), Some(reported), "{body}");
+            assert_eq!(error_message("application/json", body).as_deref(), Some(expected), "{body}");
         }
         assert_eq!(
-            rejection("application/yaml", "kind: Pod\napiVersion: v1"),
-            rejection("", r#"{"kind":"Pod","apiVersion":"v1"}"#)
+            error_message("application/yaml", "kind: Pod\napiVersion: v1"),
+            error_message("", r#"{"kind":"Pod","apiVersion":"v1"}"#)
         );
         assert_eq!(
-            rejection("application/yaml", "dryRun: All").as_deref(),
+            error_message("application/yaml", "dryRun: All").as_deref(),
             Some("json: cannot unmarshal string into Go struct field DeleteOptions.dryRun of type []string")
         );
     }
@@ -185,7 +185,7 @@ mod tests {
             r#"{"preconditions":{"UID":"zz"}}"#,
             r#"{"orphanDependents":null,"propagationPolicy":null,"dryRun":null,"gracePeriodSeconds":null}"#,
         ] {
-            assert_eq!(rejection("application/json", body), None, "{body}");
+            assert_eq!(error_message("application/json", body), None, "{body}");
         }
     }
 }

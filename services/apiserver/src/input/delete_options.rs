@@ -7,11 +7,11 @@ use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
 use super::delete_body;
-use super::options::{check_dry_run, flag, integer, reject};
+use super::options::{bool_param, check_dry_run, check_errors, int_param};
 use crate::contract::Request;
 
 /// The option that deletes an unreadable object.
-pub(crate) const UNSAFE: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
+pub(crate) const UNSAFE_DELETE_OPTION: &str = "ignoreStoreReadErrorWithClusterBreakingPotential";
 
 /// The propagation policy for a deleted object's dependents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) struct DeleteOptions {
     /// Do everything but delete.
     pub(crate) dry_run: bool,
     /// The grace period in seconds.
-    pub(crate) grace: Option<i64>,
+    pub(crate) grace_period_seconds: Option<i64>,
     /// The uid it must have.
     pub(crate) uid: Option<String>,
     /// The resourceVersion it must have.
@@ -39,7 +39,7 @@ pub(crate) struct DeleteOptions {
     pub(crate) orphan_dependents: Option<bool>,
     /// The propagation policy.
     pub(crate) propagation: Option<Propagation>,
-    /// Whether [`UNSAFE`] is set.
+    /// Whether [`UNSAFE_DELETE_OPTION`] is set.
     pub(crate) is_unsafe: bool,
 }
 
@@ -61,33 +61,33 @@ impl Propagation {
 impl DeleteOptions {
     /// Reads the options of a delete or deletecollection. If there is a body, the query is ignored.
     pub(crate) fn read(request: &Request) -> Result<Self, Status> {
-        let options = Self::from_value(&delete_body::read(request)?.map_or_else(|| of_query(request), Ok)?)?;
+        let options = Self::from_value(&delete_body::read(request)?.map_or_else(|| query_object(request), Ok)?)?;
         if options.is_unsafe && request.info.verb == "deletecollection" {
             let reason = "is not allowed with DELETECOLLECTION, try again after removing the option";
-            reject("DeleteOptions", vec![field::invalid(&Path::new(UNSAFE), &true, reason)])?;
+            check_errors("DeleteOptions", vec![field::invalid(&Path::new(UNSAFE_DELETE_OPTION), &true, reason)])?;
         }
         Ok(options)
     }
 
     /// From a DeleteOptions object.
     pub(crate) fn from_value(options: &Value) -> Result<Self, Status> {
-        reject("DeleteOptions", validate(options))?;
+        check_errors("DeleteOptions", validate(options))?;
         let precondition = |name: &str| options["preconditions"][name].as_str().map(str::to_owned);
         Ok(Self {
             dry_run: !tree::list(options, &["dryRun"]).is_empty(),
-            grace: options["gracePeriodSeconds"].as_i64(),
+            grace_period_seconds: options["gracePeriodSeconds"].as_i64(),
             uid: precondition("uid"),
             resource_version: precondition("resourceVersion"),
             orphan_dependents: options["orphanDependents"].as_bool(),
             propagation: options["propagationPolicy"].as_str().and_then(Propagation::parse),
-            is_unsafe: options[UNSAFE] == true,
+            is_unsafe: options[UNSAFE_DELETE_OPTION] == true,
         })
     }
 
     /// Returns the options as the object that admission receives.
-    pub(crate) fn object(&self) -> Value {
-        of_fields([
-            (&["gracePeriodSeconds"], json!(self.grace)),
+    pub(crate) fn to_object(&self) -> Value {
+        build_object([
+            (&["gracePeriodSeconds"], json!(self.grace_period_seconds)),
             (&["preconditions", "uid"], json!(self.uid)),
             (&["preconditions", "resourceVersion"], json!(self.resource_version)),
             (&["orphanDependents"], json!(self.orphan_dependents)),
@@ -98,20 +98,20 @@ impl DeleteOptions {
 }
 
 /// Builds the DeleteOptions object for a query.
-fn of_query(request: &Request) -> Result<Value, Status> {
-    Ok(of_fields([
-        (&["gracePeriodSeconds"], json!(integer(request, "gracePeriodSeconds")?)),
+fn query_object(request: &Request) -> Result<Value, Status> {
+    Ok(build_object([
+        (&["gracePeriodSeconds"], json!(int_param(request, "gracePeriodSeconds")?)),
         (&["preconditions", "uid"], json!(request.param("uid"))),
         (&["preconditions", "resourceVersion"], json!(request.param("resourceVersion"))),
-        (&["orphanDependents"], json!(flag(request, "orphanDependents"))),
+        (&["orphanDependents"], json!(bool_param(request, "orphanDependents"))),
         (&["propagationPolicy"], json!(request.param("propagationPolicy").filter(|policy| !policy.is_empty()))),
         (&["dryRun"], request.params("dryRun").collect()),
-        (&[UNSAFE], json!(flag(request, UNSAFE))),
+        (&[UNSAFE_DELETE_OPTION], json!(bool_param(request, UNSAFE_DELETE_OPTION))),
     ]))
 }
 
 /// Builds a DeleteOptions object from the non-null fields.
-fn of_fields<const N: usize>(fields: [(&[&str], Value); N]) -> Value {
+fn build_object<const N: usize>(fields: [(&[&str], Value); N]) -> Value {
     let mut object = json!({"kind": "DeleteOptions", "apiVersion": "meta.k8s.io/v1"});
     for (path, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
         tree::set(&mut object, path, value);
@@ -133,8 +133,12 @@ fn validate(options: &Value) -> ErrorList {
     }
     errors.extend(check_dry_run(tree::items(&options["dryRun"]).filter_map(Value::as_str)));
     for other in ["propagationPolicy", "orphanDependents", "gracePeriodSeconds", "preconditions"] {
-        if options[UNSAFE] == true && is_set(other) {
-            errors.push(field::invalid(&Path::new(UNSAFE), &true, format!("cannot be set together with .{other}")));
+        if options[UNSAFE_DELETE_OPTION] == true && is_set(other) {
+            errors.push(field::invalid(
+                &Path::new(UNSAFE_DELETE_OPTION),
+                &true,
+                format!("cannot be set together with .{other}"),
+            ));
         }
     }
     errors
@@ -150,9 +154,12 @@ mod tests {
         let query = query.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mut request = Request { query, content_type: "application/json".to_owned(), ..Request::default() };
         let from_query = DeleteOptions::read(&request).unwrap();
-        assert_eq!((from_query.grace, from_query.propagation), (Some(3), Some(Propagation::Orphan)));
+        assert_eq!((from_query.grace_period_seconds, from_query.propagation), (Some(3), Some(Propagation::Orphan)));
         request.body = json!({"preconditions": {"uid": "u"}, "dryRun": ["All"]}).to_string().into();
         let from_body = DeleteOptions::read(&request).unwrap();
-        assert_eq!((from_body.grace, from_body.uid.as_deref(), from_body.dry_run), (None, Some("u"), true));
+        assert_eq!(
+            (from_body.grace_period_seconds, from_body.uid.as_deref(), from_body.dry_run),
+            (None, Some("u"), true)
+        );
     }
 }

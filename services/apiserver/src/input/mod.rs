@@ -4,7 +4,7 @@ pub(crate) mod bodies;
 pub(crate) mod decode;
 mod delete_body;
 pub(crate) mod delete_options;
-pub(crate) mod extent;
+pub(crate) mod limits;
 pub(crate) mod options;
 pub(crate) mod revision_data;
 pub(crate) mod text;

@@ -14,7 +14,7 @@ use crate::contract::Request;
 
 /// The `resourceVersionMatch` of a list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Match {
+pub(crate) enum RevisionMatch {
     /// The state at exactly the revision.
     Exact,
     /// The state at the revision or later.
@@ -35,7 +35,7 @@ pub(crate) struct ListOptions {
     /// The revision: unset, 0 (any), or a specific one.
     pub(crate) revision: Option<u64>,
     /// How the revision is matched.
-    pub(crate) matching: Option<Match>,
+    pub(crate) revision_match: Option<RevisionMatch>,
     /// The timeout of a list, or the duration of a watch.
     pub(crate) timeout: Option<Duration>,
     /// The maximum number of objects; 0 is unlimited.
@@ -54,18 +54,18 @@ pub(crate) struct WriteOptions {
     /// The manager of the fields that are set. If empty, the client's name is used.
     pub(crate) field_manager: String,
     /// How unknown and duplicate fields are handled.
-    pub(crate) validation: Validation,
+    pub(crate) validation: FieldValidation,
     /// The unparsed `fieldValidation`; empty if unspecified.
     pub(crate) field_validation: String,
     /// Take fields over from other managers (apply only).
     pub(crate) force: bool,
     /// Whether it is an apply, whose object already has its managed fields.
-    pub(crate) owned: bool,
+    pub(crate) is_apply: bool,
 }
 
 /// How unknown and duplicate fields are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Validation {
+pub(crate) enum FieldValidation {
     /// They are ignored.
     Ignore,
     /// They cause a warning.
@@ -80,27 +80,28 @@ pub(crate) enum Validation {
 impl ListOptions {
     /// Reads and checks the options of a list, a watch or a deletecollection.
     pub(crate) fn read(request: &Request) -> Result<Self, Status> {
-        let watch = flag(request, "watch").unwrap_or(false) || request.info.verb == "watch";
-        let limit = integer(request, "limit")?.unwrap_or(0);
-        let timeout = integer(request, "timeoutSeconds")?;
-        let initial_events = flag(request, "sendInitialEvents");
+        let watch = bool_param(request, "watch").unwrap_or(false) || request.info.verb == "watch";
+        let limit = int_param(request, "limit")?.unwrap_or(0);
+        let timeout = int_param(request, "timeoutSeconds")?;
+        let initial_events = bool_param(request, "sendInitialEvents");
         let text = |name| request.param(name).unwrap_or_default().to_owned();
-        let (version, matching, token) = (text("resourceVersion"), text("resourceVersionMatch"), text("continue"));
+        let (version, revision_match, token) =
+            (text("resourceVersion"), text("resourceVersionMatch"), text("continue"));
         let errors = if watch {
-            check_watch(&matching, &token, initial_events)
+            check_watch(&revision_match, &token, initial_events)
         } else {
-            check_list(&version, &matching, &token, initial_events)
+            check_list(&version, &revision_match, &token, initial_events)
         };
-        reject("ListOptions", errors)?;
+        check_errors("ListOptions", errors)?;
         Ok(Self {
             label_selector: text("labelSelector"),
             field_selector: text("fieldSelector"),
             shard_selector: text("shardSelector"),
-            bookmarks: flag(request, "allowWatchBookmarks").unwrap_or(false),
-            revision: if watch { revision(&version) } else { list_revision(&version) }?,
-            matching: match matching.as_str() {
-                "Exact" => Some(Match::Exact),
-                "NotOlderThan" => Some(Match::NotOlderThan),
+            bookmarks: bool_param(request, "allowWatchBookmarks").unwrap_or(false),
+            revision: if watch { parse_revision(&version) } else { parse_list_revision(&version) }?,
+            revision_match: match revision_match.as_str() {
+                "Exact" => Some(RevisionMatch::Exact),
+                "NotOlderThan" => Some(RevisionMatch::NotOlderThan),
                 _ => None,
             },
             timeout: timeout.and_then(|seconds| u64::try_from(seconds).ok()).map(Duration::from_secs),
@@ -111,20 +112,20 @@ impl ListOptions {
     }
 }
 
-fn check_list(version: &str, matching: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
+fn check_list(version: &str, revision_match: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
     let at = Path::new("resourceVersionMatch");
     let mut errors = ErrorList::new();
-    if !matching.is_empty() {
+    if !revision_match.is_empty() {
         if version.is_empty() {
             errors.push(field::forbidden(&at, "resourceVersionMatch is forbidden unless resourceVersion is provided"));
         }
         if !token.is_empty() {
             errors.push(field::forbidden(&at, "resourceVersionMatch is forbidden when continue is provided"));
         }
-        if !matches!(matching, "Exact" | "NotOlderThan") {
-            errors.push(field::not_supported(&at, &matching, ["Exact", "NotOlderThan", ""]));
+        if !matches!(revision_match, "Exact" | "NotOlderThan") {
+            errors.push(field::not_supported(&at, &revision_match, ["Exact", "NotOlderThan", ""]));
         }
-        if matching == "Exact" && version == "0" {
+        if revision_match == "Exact" && version == "0" {
             let reason = "resourceVersionMatch \"exact\" is forbidden for resourceVersion \"0\"";
             errors.push(field::forbidden(&at, reason));
         }
@@ -135,20 +136,20 @@ fn check_list(version: &str, matching: &str, token: &str, initial_events: Option
     errors
 }
 
-fn check_watch(matching: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
+fn check_watch(revision_match: &str, token: &str, initial_events: Option<bool>) -> ErrorList {
     let at = Path::new("resourceVersionMatch");
     let mut errors = ErrorList::new();
-    if initial_events.is_some() && matching != "NotOlderThan" {
+    if initial_events.is_some() && revision_match != "NotOlderThan" {
         let reason = "sendInitialEvents requires setting resourceVersionMatch to NotOlderThan";
         errors.push(field::forbidden(&at, reason));
     }
-    if !matching.is_empty() {
+    if !revision_match.is_empty() {
         if initial_events.is_none() {
             let reason = "resourceVersionMatch is forbidden for watch unless sendInitialEvents is provided";
             errors.push(field::forbidden(&at, reason));
         }
-        if matching != "NotOlderThan" {
-            errors.push(field::not_supported(&at, &matching, ["NotOlderThan"]));
+        if revision_match != "NotOlderThan" {
+            errors.push(field::not_supported(&at, &revision_match, ["NotOlderThan"]));
         }
         if !token.is_empty() {
             errors.push(field::forbidden(&at, "resourceVersionMatch is forbidden when continue is provided"));
@@ -165,42 +166,42 @@ impl WriteOptions {
         let mut errors = ErrorList::new();
         let manager = request.param("fieldManager").unwrap_or_default();
         let patch_type = media_type(&request.content_type);
-        let apply = kind == "PatchOptions" && patch_type == "application/apply-patch+yaml";
-        let force = flag(request, "force").unwrap_or(false);
+        let is_apply = kind == "PatchOptions" && patch_type == "application/apply-patch+yaml";
+        let force = bool_param(request, "force").unwrap_or(false);
         if kind == "PatchOptions" {
-            if apply && manager.is_empty() {
+            if is_apply && manager.is_empty() {
                 errors.push(field::required(&Path::new("fieldManager"), "is required for apply patch"));
             }
-            if !apply && request.param("force").is_some() {
+            if !is_apply && request.param("force").is_some() {
                 errors.push(field::forbidden(&Path::new("force"), "may not be specified for non-apply patch"));
             }
         }
         errors.extend(trireme_kinds::metadata::field_manager(manager, &Path::new("fieldManager")));
         errors.extend(check_dry_run(request.params("dryRun")));
         let validation = match request.param("fieldValidation").unwrap_or_default() {
-            "" | "Warn" => Validation::Warn,
-            "Ignore" => Validation::Ignore,
-            "Strict" => Validation::Strict,
+            "" | "Warn" => FieldValidation::Warn,
+            "Ignore" => FieldValidation::Ignore,
+            "Strict" => FieldValidation::Strict,
             other => {
                 let at = Path::new("fieldValidation");
                 errors.push(field::not_supported(&at, &other, ["", "Ignore", "Strict", "Warn"]));
-                Validation::Warn
+                FieldValidation::Warn
             }
         };
-        reject(kind, errors)?;
+        check_errors(kind, errors)?;
         Ok(Self {
             dry_run: request.params("dryRun").any(|value| value == "All"),
             field_manager: manager.to_owned(),
             validation,
             field_validation: request.param("fieldValidation").unwrap_or_default().to_owned(),
             force,
-            owned: false,
+            is_apply: false,
         })
     }
 
     /// Returns the options as an object of that kind, which admission receives. Admission sees a patch as a create or
     /// an update.
-    pub(crate) fn object(&self, kind: &str) -> Value {
+    pub(crate) fn to_object(&self, kind: &str) -> Value {
         let mut object = json!({"kind": kind, "apiVersion": "meta.k8s.io/v1"});
         if self.dry_run {
             object["dryRun"] = json!(["All"]);
@@ -214,9 +215,9 @@ impl WriteOptions {
     }
 }
 
-// === impl Validation ===
+// === impl FieldValidation ===
 
-impl Validation {
+impl FieldValidation {
     /// The decoding strictness that this level needs.
     pub(crate) fn strictness(self) -> Strictness {
         match self {
@@ -235,7 +236,7 @@ pub(super) fn check_dry_run<'a>(values: impl Iterator<Item = &'a str>) -> ErrorL
     vec![field::not_supported(&Path::new("dryRun"), &values, ["All"])]
 }
 
-pub(super) fn reject(kind: &str, errors: ErrorList) -> Result<(), Status> {
+pub(super) fn check_errors(kind: &str, errors: ErrorList) -> Result<(), Status> {
     if errors.is_empty() {
         return Ok(());
     }
@@ -248,11 +249,11 @@ pub(crate) fn media_type(content_type: &str) -> &str {
 }
 
 /// Parses a boolean query parameter as Kubernetes does: anything but `false` and `0` is true.
-pub(crate) fn flag(request: &Request, name: &str) -> Option<bool> {
+pub(crate) fn bool_param(request: &Request, name: &str) -> Option<bool> {
     request.param(name).map(|value| !(value.eq_ignore_ascii_case("false") || value == "0"))
 }
 
-pub(super) fn integer(request: &Request, name: &str) -> Result<Option<i64>, Status> {
+pub(super) fn int_param(request: &Request, name: &str) -> Result<Option<i64>, Status> {
     let Some(text) = request.param(name) else { return Ok(None) };
     parse_integer(text).map(Some)
 }
@@ -269,7 +270,7 @@ fn parse_integer(text: &str) -> Result<i64, Status> {
 }
 
 /// Parses a resourceVersion query parameter.
-pub(crate) fn revision(text: &str) -> Result<Option<u64>, Status> {
+pub(crate) fn parse_revision(text: &str) -> Result<Option<u64>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -281,8 +282,9 @@ pub(crate) fn revision(text: &str) -> Result<Option<u64>, Status> {
 }
 
 /// Parses a list's resourceVersion. Only lists have a descriptive error for it.
-fn list_revision(text: &str) -> Result<Option<u64>, Status> {
-    revision(text).map_err(|rejection| Status::bad_request(format!("invalid resource version: {}", rejection.message)))
+fn parse_list_revision(text: &str) -> Result<Option<u64>, Status> {
+    parse_revision(text)
+        .map_err(|rejection| Status::bad_request(format!("invalid resource version: {}", rejection.message)))
 }
 
 /// Parses a number like Go's `strconv.ParseUint`.

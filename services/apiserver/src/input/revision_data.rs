@@ -28,7 +28,7 @@ fn is_preserved(kind: &Kind) -> bool {
 
 /// Returns the text of the data in an object's JSON, if its kind preserves it. The text is on one line, as a watch
 /// event must be.
-pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
+pub(crate) fn extract(kind: &Kind, json: &[u8]) -> Option<String> {
     if !is_preserved(kind) {
         return None;
     }
@@ -37,34 +37,39 @@ pub(crate) fn of(kind: &Kind, json: &[u8]) -> Option<String> {
 }
 
 /// Returns the text to store when `old` becomes `new`, if it differs from this server's own serialization.
-pub(crate) fn preserved(context: &Context, kind: &Kind, old: Option<&Stored>, new: Option<&Value>) -> Option<String> {
+pub(crate) fn text_to_store(
+    context: &Context,
+    kind: &Kind,
+    old: Option<&Stored>,
+    new: Option<&Value>,
+) -> Option<String> {
     if !is_preserved(kind) {
         return None;
     }
     let text = match old {
-        Some(stored) => of(kind, &stored.body)?,
+        Some(stored) => extract(kind, &stored.body)?,
         None => context.raw_data()?,
     };
     // Admission plugins may have changed the submitted data.
-    let is_same = has_whitespace(&text) && denotes(&text, new?.get(DATA)?);
+    let is_same = has_whitespace(&text) && parses_to(&text, new?.get(DATA)?);
     is_same.then_some(text)
 }
 
 /// The error for data that has the same value but different text.
-pub(crate) fn changed(context: &Context, kind: &Kind, new: &Value, stored: &Stored) -> Option<field::Error> {
+pub(crate) fn check_unchanged(context: &Context, kind: &Kind, new: &Value, stored: &Stored) -> Option<field::Error> {
     if context.internal || !is_preserved(kind) {
         return None;
     }
-    let (old, data) = (of(kind, &stored.body)?, new.get(DATA)?);
+    let (old, data) = (extract(kind, &stored.body)?, new.get(DATA)?);
     // A patch applies to upstream's serialization, which has no whitespace.
     let sent = if context.info.verb == "patch" { data.to_string() } else { context.raw_data()? };
     let is_reformatted = old != sent && (has_whitespace(&old) || has_whitespace(&sent));
     // The kind's own validation rejects different data.
-    (is_reformatted && denotes(&old, data)).then(|| field::invalid(&Path::new(DATA), data, "field is immutable"))
+    (is_reformatted && parses_to(&old, data)).then(|| field::invalid(&Path::new(DATA), data, "field is immutable"))
 }
 
-fn denotes(text: &str, data: &Value) -> bool {
-    deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|message| message == *data)
+fn parses_to(text: &str, data: &Value) -> bool {
+    deep::from_slice::<Value>(text.as_bytes()).is_ok_and(|parsed| parsed == *data)
 }
 
 /// Whether a JSON text contains insignificant whitespace.
@@ -90,19 +95,19 @@ mod tests {
     #[test]
     fn finds_raw_data_and_its_whitespace() {
         let find = |group: &str, resource: &str, json: &str| {
-            of(&Registry::builtin().by_resource(group, "v1", resource).unwrap(), json.as_bytes())
+            extract(&Registry::builtin().by_resource(group, "v1", resource).unwrap(), json.as_bytes())
         };
         let text = "{ \"revision\": 1, \"data\" : {\"a\":\n1} }";
         assert_eq!(find("apps", "controllerrevisions", text).as_deref(), Some("{\"a\": 1}"));
         assert_eq!(find("apps", "controllerrevisions", "{\"revision\":1}"), None);
         assert_eq!(find("", "configmaps", text), None);
-        for (json, there) in [
+        for (json, expected) in [
             (r#"{"a":1}"#, false),
             (r#"{"a b":"c \" d\\"}"#, false),
             (r#"{"a":"\\" }"#, true),
             (r#"{"a":[1, 2]}"#, true),
         ] {
-            assert_eq!(has_whitespace(json), there, "{json}");
+            assert_eq!(has_whitespace(json), expected, "{json}");
         }
     }
 }

@@ -1,7 +1,7 @@
 //! A cached document. It is stored compressed, which takes a tenth of the space and is what most clients request.
 //!
-//! Its parts are compressed separately and concatenate to one gzip stream, so adding or removing a kind leaves the other
-//! parts unchanged.
+//! Its parts are compressed separately and concatenate to one gzip stream, so adding or removing a kind leaves the
+//! other parts unchanged.
 
 use std::io::{self, Read, Write};
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use sha2::{Digest, Sha512};
 use crate::contract::Body;
 
 /// The chunk size for decompressing for a client that does not accept gzip.
-const CHUNK: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// A gzip header (RFC 1952): deflate, no name or time, unknown OS.
-const HEAD: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
+const GZIP_HEADER: &[u8] = &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 /// An empty final deflate block (RFC 1951).
 const LAST_BLOCK: [u8; 2] = [3, 0];
 
@@ -28,7 +28,7 @@ const LAST_BLOCK: [u8; 2] = [3, 0];
 #[derive(Debug)]
 pub(super) struct Part {
     hash: [u8; 64],
-    sum: Crc,
+    crc: Crc,
     /// Complete, non-final deflate blocks, so that another part can follow.
     deflated: Bytes,
 }
@@ -46,21 +46,21 @@ pub(super) struct CompressedDocument {
 
 impl Part {
     /// Compresses what `write` writes.
-    pub(super) fn written(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Arc<Self> {
+    pub(super) fn from_writer(write: impl FnOnce(&mut dyn Write) -> io::Result<()>) -> Arc<Self> {
         let encoder = DeflateEncoder::new(Vec::new(), Compression::default());
-        let mut tee = Tee { digest: Sha512::new(), sum: Crc::new(), encoder };
+        let mut tee = Tee { digest: Sha512::new(), crc: Crc::new(), encoder };
         // Writing to memory cannot fail.
-        let mut buffered = io::BufWriter::with_capacity(CHUNK, &mut tee);
-        let written = write(&mut buffered).and_then(|()| buffered.flush());
-        debug_assert!(written.is_ok());
+        let mut buffered = io::BufWriter::with_capacity(CHUNK_BYTES, &mut tee);
+        let result = write(&mut buffered).and_then(|()| buffered.flush());
+        debug_assert!(result.is_ok());
         drop(buffered);
         let deflated = std::mem::take(tee.encoder.get_mut()).into();
-        Arc::new(Self { hash: tee.digest.finalize().into(), sum: tee.sum, deflated })
+        Arc::new(Self { hash: tee.digest.finalize().into(), crc: tee.crc, deflated })
     }
 
     /// Compresses a text.
-    pub(super) fn text(text: &[u8]) -> Arc<Self> {
-        Self::written(|out| out.write_all(text))
+    pub(super) fn from_bytes(from_bytes: &[u8]) -> Arc<Self> {
+        Self::from_writer(|out| out.write_all(from_bytes))
     }
 }
 
@@ -69,25 +69,28 @@ impl Part {
 impl CompressedDocument {
     /// Encodes a document as JSON. It consists of strings and values, so encoding cannot fail.
     pub(super) fn json(document: &impl Serialize) -> Self {
-        Self::of("application/json", &[Part::written(|out| serde_json::to_writer(out, document).map_err(Into::into))])
+        Self::from_parts(
+            "application/json",
+            &[Part::from_writer(|out| serde_json::to_writer(out, document).map_err(Into::into))],
+        )
     }
 
     /// Concatenates parts into a document.
-    pub(super) fn of(content_type: &'static str, parts: &[Arc<Part>]) -> Self {
+    pub(super) fn from_parts(content_type: &'static str, parts: &[Arc<Part>]) -> Self {
         let hash = match parts {
-            [one] => hex::encode_upper(one.hash),
+            [only] => hex::encode_upper(only.hash),
             parts => {
-                let all = parts.iter().fold(Sha512::new(), |hash, part| hash.chain_update(part.hash));
-                hex::encode_upper(all.finalize())
+                let combined = parts.iter().fold(Sha512::new(), |hash, part| hash.chain_update(part.hash));
+                hex::encode_upper(combined.finalize())
             }
         };
-        let mut sum = Crc::new();
-        parts.iter().for_each(|part| sum.combine(&part.sum));
-        let mut end = LAST_BLOCK.to_vec();
-        end.extend(sum.sum().to_le_bytes());
-        end.extend(sum.amount().to_le_bytes());
+        let mut crc = Crc::new();
+        parts.iter().for_each(|part| crc.combine(&part.crc));
+        let mut trailer = LAST_BLOCK.to_vec();
+        trailer.extend(crc.sum().to_le_bytes());
+        trailer.extend(crc.amount().to_le_bytes());
         let blocks = parts.iter().map(|part| part.deflated.clone());
-        let compressed = [Bytes::from_static(HEAD)].into_iter().chain(blocks).chain([end.into()]).collect();
+        let compressed = [Bytes::from_static(GZIP_HEADER)].into_iter().chain(blocks).chain([trailer.into()]).collect();
         Self { hash, content_type, compressed }
     }
 
@@ -97,19 +100,24 @@ impl CompressedDocument {
     }
 
     /// The uncompressed body, decompressed as the client reads it, so that a stalled client costs almost nothing.
-    pub(super) fn plain(&self) -> Body {
-        Body::Stream(Box::pin(stream::iter(self.pieces())))
+    pub(super) fn uncompressed(&self) -> Body {
+        Body::Stream(Box::pin(stream::iter(self.decompress())))
     }
 
-    fn pieces(&self) -> Pieces {
-        Pieces { decoder: GzDecoder::new(Joined { pieces: self.compressed.clone().into_iter(), now: Bytes::new() }) }
+    fn decompress(&self) -> DecompressedChunks {
+        DecompressedChunks {
+            decoder: GzDecoder::new(ChainedReader {
+                pieces: self.compressed.clone().into_iter(),
+                current: Bytes::new(),
+            }),
+        }
     }
 
     /// The whole uncompressed document.
-    pub(super) fn bytes(&self) -> Vec<u8> {
+    pub(super) fn to_vec(&self) -> Vec<u8> {
         let mut all = Vec::new();
         // Data compressed here always decompresses.
-        _ = self.pieces().decoder.read_to_end(&mut all);
+        _ = self.decompress().decoder.read_to_end(&mut all);
         all
     }
 }
@@ -117,7 +125,7 @@ impl CompressedDocument {
 /// Writes to all three sinks.
 struct Tee {
     digest: Sha512,
-    sum: Crc,
+    crc: Crc,
     encoder: DeflateEncoder<Vec<u8>>,
 }
 
@@ -125,7 +133,7 @@ impl Write for Tee {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.encoder.write_all(bytes)?;
         self.digest.update(bytes);
-        self.sum.update(bytes);
+        self.crc.update(bytes);
         Ok(bytes.len())
     }
 
@@ -136,35 +144,35 @@ impl Write for Tee {
 }
 
 /// Reads pieces in sequence.
-struct Joined {
+struct ChainedReader {
     pieces: std::vec::IntoIter<Bytes>,
-    now: Bytes,
+    current: Bytes,
 }
 
-impl Read for Joined {
-    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
-        while self.now.is_empty() {
+impl Read for ChainedReader {
+    fn read(&mut self, buf: &mut [u8]) -> io::Result<usize> {
+        while self.current.is_empty() {
             match self.pieces.next() {
-                Some(piece) => self.now = piece,
+                Some(piece) => self.current = piece,
                 None => return Ok(0),
             }
         }
-        let length = into.len().min(self.now.len());
-        self.now.copy_to_slice(&mut into[..length]);
+        let length = buf.len().min(self.current.len());
+        self.current.copy_to_slice(&mut buf[..length]);
         Ok(length)
     }
 }
 
-struct Pieces {
-    decoder: GzDecoder<Joined>,
+struct DecompressedChunks {
+    decoder: GzDecoder<ChainedReader>,
 }
 
-impl Iterator for Pieces {
+impl Iterator for DecompressedChunks {
     type Item = io::Result<Bytes>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut piece = Vec::with_capacity(CHUNK);
-        match self.decoder.by_ref().take(CHUNK as u64).read_to_end(&mut piece) {
+        let mut piece = Vec::with_capacity(CHUNK_BYTES);
+        match self.decoder.by_ref().take(CHUNK_BYTES as u64).read_to_end(&mut piece) {
             Ok(0) => None,
             Ok(_) => Some(Ok(piece.into())),
             Err(error) => Some(Err(error)),
@@ -179,16 +187,16 @@ mod tests {
     #[test]
     fn parts_form_one_gzip_stream() {
         let texts: [&[u8]; 4] = [b"{\"a\":", b"", &[b'x'; 200_000], b"}"];
-        let parts: Vec<_> = texts.iter().map(|text| Part::text(text)).collect();
-        let retained = CompressedDocument::of("application/json", &parts);
-        let whole = texts.concat();
-        assert_eq!(retained.bytes(), whole);
+        let parts: Vec<_> = texts.iter().map(|text| Part::from_bytes(text)).collect();
+        let document = CompressedDocument::from_parts("application/json", &parts);
+        let expected = texts.concat();
+        assert_eq!(document.to_vec(), expected);
         // Decode it as one ordinary stream: the trailing checksums are verified, and nothing may follow them.
-        let stream = retained.compressed.concat();
-        let mut read = Vec::new();
+        let stream = document.compressed.concat();
+        let mut decoded = Vec::new();
         let mut decoder = flate2::bufread::GzDecoder::new(&stream[..]);
-        decoder.read_to_end(&mut read).unwrap();
-        assert_eq!((read == whole, decoder.into_inner().len()), (true, 0));
-        assert_ne!(retained.hash, CompressedDocument::of("application/json", &parts[1..]).hash);
+        decoder.read_to_end(&mut decoded).unwrap();
+        assert_eq!((decoded == expected, decoder.into_inner().len()), (true, 0));
+        assert_ne!(document.hash, CompressedDocument::from_parts("application/json", &parts[1..]).hash);
     }
 }

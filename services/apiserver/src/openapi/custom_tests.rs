@@ -18,32 +18,32 @@ fn published(schema: &str, dialect: Dialect) -> (Value, Value) {
         "status": {"acceptedNames": names, "conditions": [{"type": "Established", "status": "True"}]},
     }));
     let mut schemas = Schemas::new(Registry::builtin(), dialect);
-    let [(own, mut object), (list, lists)] = types(&kind.unwrap().stored, &version, &mut schemas);
-    assert_eq!((own.as_str(), list.as_str()), ("io.k8s.bar.v1.Foo", "io.k8s.bar.v1.FooList"));
+    let [(object_name, mut object), (list_name, list_schema)] = types(&kind.unwrap().stored, &version, &mut schemas);
+    assert_eq!((object_name.as_str(), list_name.as_str()), ("io.k8s.bar.v1.Foo", "io.k8s.bar.v1.FooList"));
     for key in ["apiVersion", "kind", "metadata"] {
         if let Some(property) = object.pointer_mut(&format!("/properties/{key}")) {
             let text = property.as_object_mut().unwrap().remove("description");
             assert!(text.is_some_and(|text| !text.as_str().unwrap().is_empty()), "{key}");
         }
     }
-    (object, lists)
+    (object, list_schema)
 }
 
 /// An object with `properties` in addition to the common ones.
 fn object(properties: &str, dialect: Dialect) -> Value {
     let reference = format!(r#"{{"$ref": "{}{META}.ObjectMeta"}}"#, dialect.prefix());
     let metadata = if dialect == Dialect::V3 { format!(r#"{{"allOf": [{reference}]}}"#) } else { reference };
-    let own = r#""apiVersion": {"type": "string"}, "kind": {"type": "string"}"#;
-    let more = if properties.is_empty() { String::new() } else { format!(", {properties}") };
-    let text = format!(r#"{{"type": "object", "properties": {{{own}, "metadata": {metadata}{more}}}, {GVK}}}"#);
+    let type_meta = r#""apiVersion": {"type": "string"}, "kind": {"type": "string"}"#;
+    let extra = if properties.is_empty() { String::new() } else { format!(", {properties}") };
+    let text = format!(r#"{{"type": "object", "properties": {{{type_meta}, "metadata": {metadata}{extra}}}, {GVK}}}"#);
     serde_json::from_str(&text).unwrap()
 }
 
 #[test]
-fn swagger_has_what_kubectl_understands() {
+fn v2_omits_unsupported_keywords() {
     let bare: Value = serde_json::from_str(&format!(r#"{{"type": "object", {GVK}}}"#)).unwrap();
     assert_eq!(published(r#"{"type": "object", "x-kubernetes-preserve-unknown-fields": true}"#, Dialect::V2).0, bare);
-    for (schema, wanted) in [
+    for (schema, expected) in [
         ("", ""),
         (
             r#""spec": {"type": "object"}, "status": {"type": "object"}"#,
@@ -69,13 +69,13 @@ fn swagger_has_what_kubectl_understands() {
         ),
     ] {
         let schema = format!(r#"{{"type": "object", "properties": {{{schema}}}}}"#);
-        assert_eq!(published(&schema, Dialect::V2).0, object(wanted, Dialect::V2), "{schema}");
+        assert_eq!(published(&schema, Dialect::V2).0, object(expected, Dialect::V2), "{schema}");
     }
 }
 
 #[test]
 fn v3_preserves_the_full_schema() {
-    for (schema, wanted) in [
+    for (schema, expected) in [
         (r#""spec": {"type": "object", "nullable": true}"#, r#""spec": {"type": "object", "nullable": true}"#),
         (r#""a": {"type": "string", "default": "foo"}"#, r#""a": {"type": "string", "default": "foo"}"#),
         // unfold_test.go
@@ -89,7 +89,7 @@ fn v3_preserves_the_full_schema() {
         ),
     ] {
         let schema = format!(r#"{{"type": "object", "properties": {{{schema}}}}}"#);
-        assert_eq!(published(&schema, Dialect::V3).0, object(wanted, Dialect::V3), "{schema}");
+        assert_eq!(published(&schema, Dialect::V3).0, object(expected, Dialect::V3), "{schema}");
     }
 }
 
@@ -97,10 +97,13 @@ fn v3_preserves_the_full_schema() {
 fn embedded_resources_get_type_meta() {
     let embedded =
         r#"{"type": "object", "properties": {"a": {"type": "object", "x-kubernetes-embedded-resource": true}}}"#;
-    let (object, lists) = published(embedded, Dialect::V3);
-    let within = &object["properties"]["a"];
-    assert_eq!(within["required"], json!(["kind", "apiVersion"]));
-    assert_eq!(within["properties"]["metadata"]["allOf"][0]["$ref"], format!("#/components/schemas/{META}.ObjectMeta"));
-    assert_eq!(lists["properties"]["items"]["items"], json!({"$ref": "#/components/schemas/io.k8s.bar.v1.Foo"}));
-    assert_eq!(lists["description"], "FooList is a list of Foo");
+    let (object, list_schema) = published(embedded, Dialect::V3);
+    let embedded_schema = &object["properties"]["a"];
+    assert_eq!(embedded_schema["required"], json!(["kind", "apiVersion"]));
+    assert_eq!(
+        embedded_schema["properties"]["metadata"]["allOf"][0]["$ref"],
+        format!("#/components/schemas/{META}.ObjectMeta")
+    );
+    assert_eq!(list_schema["properties"]["items"]["items"], json!({"$ref": "#/components/schemas/io.k8s.bar.v1.Foo"}));
+    assert_eq!(list_schema["description"], "FooList is a list of Foo");
 }

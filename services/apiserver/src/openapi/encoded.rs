@@ -13,9 +13,9 @@ use trireme_machinery::codec::deep;
 /// Encoded values by their key.
 #[derive(Debug, Default, Serialize)]
 #[serde(transparent)]
-pub(super) struct Encoded(BTreeMap<String, Box<RawValue>>);
+pub(super) struct EncodedMap(BTreeMap<String, Box<RawValue>>);
 
-impl Encoded {
+impl EncodedMap {
     /// Adds a part, or replaces it.
     pub(super) fn put(&mut self, key: String, part: &Value) {
         // Encoding cannot fail, because all keys are strings.
@@ -25,18 +25,18 @@ impl Encoded {
     }
 
     /// Adds a part unless it exists.
-    pub(super) fn put_once(&mut self, key: &str, part: &Value) {
+    pub(super) fn put_if_absent(&mut self, key: &str, part: &Value) {
         if !self.0.contains_key(key) {
             self.put(key.to_owned(), part);
         }
     }
 
     /// Decodes the parts one at a time.
-    pub(super) fn each(&self, mut part: impl FnMut(&str, Value)) {
+    pub(super) fn for_each(&self, mut f: impl FnMut(&str, Value)) {
         for (key, text) in &self.0 {
             // An encoded value always decodes.
             if let Ok(value) = deep::from_slice(text.get().as_bytes()) {
-                part(key, value);
+                f(key, value);
             }
         }
     }
@@ -47,12 +47,12 @@ impl Encoded {
     }
 
     /// The keys.
-    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+    pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
     /// Writes the entries into an enclosing JSON object. Each is preceded by a comma, except the object's `first`.
-    pub(super) fn entries(&self, mut first: bool, out: &mut dyn Write) -> io::Result<()> {
+    pub(super) fn write_entries(&self, mut first: bool, out: &mut dyn Write) -> io::Result<()> {
         for (key, text) in &self.0 {
             if !std::mem::take(&mut first) {
                 out.write_all(b",")?;

@@ -1,13 +1,12 @@
 //! OpenAPI: `/openapi/v3` (an index, and a document per group and version) and `/openapi/v2` (one document).
 //!
-//! A document is built from the kinds' schemas on its first request, on a separate thread, and cached compressed. When a
-//! CustomResourceDefinition changes, only its parts are rebuilt ([`latest`]).
+//! A document is built from the kinds' schemas on its first request, on a separate thread, and cached compressed. When
+//! a CustomResourceDefinition changes, only its parts are rebuilt ([`memoize`]).
 
 mod compressed;
-mod converted;
 mod custom;
 mod encoded;
-mod latest;
+mod memoize;
 mod names;
 mod operation;
 mod paths;
@@ -17,6 +16,7 @@ mod roots;
 mod schemas;
 mod specification;
 mod v2;
+mod v2_to_v3;
 mod v3;
 
 use std::sync::Arc;
@@ -29,23 +29,23 @@ use trireme_kinds::Registry;
 use trireme_machinery::status::Status;
 
 use crate::cache::CacheReader;
-use crate::contract::{Body, Documents, Page, RawResponse, Request};
+use crate::contract::{Body, DocumentResponse, Documents, RawResponse, Request};
 use crate::error::Error;
 use crate::input::options::media_type;
 use compressed::CompressedDocument;
-use latest::{Built, Latest, Sources};
+use memoize::{Entry, Memoized, Sources};
 pub(crate) use remotes::{Remote, Remotes};
 use schemas::Dialect;
 pub(crate) use specification::Specification;
-use v2::{Form, Whole};
+use v2::{Format, V2Document};
 use v3::Index;
 
 const JSON: &str = "application/json";
 /// Swagger 2.0 as protobuf. A request may have `@` in place of the first dot, but that is invalid in a media type, so
 /// responses never use it.
 const PROTOBUF: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-const PROTOBUF_OLD: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
-const PREFIX: &str = "/openapi/v3";
+const PROTOBUF_LEGACY: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
+const V3_PREFIX: &str = "/openapi/v3";
 const INFO: Info = Info { title: "Kubernetes", version: "1.37" };
 /// The info of a document that has only custom resources.
 const CUSTOM_INFO: Info = Info { title: "Kubernetes CRD Swagger", version: "v0.1.0" };
@@ -58,9 +58,9 @@ pub(crate) struct OpenApi {
 
 struct Inner {
     sources: Sources,
-    v3: Latest<Index>,
-    json: Latest<Whole>,
-    protobuf: Latest<Whole>,
+    v3: Memoized<Index>,
+    json: Memoized<V2Document>,
+    protobuf: Memoized<V2Document>,
 }
 
 #[derive(serde::Serialize)]
@@ -73,36 +73,42 @@ impl OpenApi {
     /// Serves the documents of the kinds that `reader` sees and of aggregated API servers.
     pub(crate) fn new(reader: CacheReader, remotes: Arc<ArcSwap<Remotes>>) -> Result<Self, Error> {
         let sources = Sources::new(reader, remotes)?;
-        let inner = Inner { sources, v3: Latest::default(), json: Latest::default(), protobuf: Latest::default() };
+        let inner =
+            Inner { sources, v3: Memoized::default(), json: Memoized::default(), protobuf: Memoized::default() };
         Ok(Self { inner: Arc::new(inner) })
     }
 
-    fn make_index(&self) -> Arc<Built<Index>> {
+    fn build_v3(&self) -> Arc<Entry<Index>> {
         let Inner { sources, v3, .. } = &*self.inner;
-        v3.renew(sources, |before, now| Index::new(before, now, sources))
+        v3.rebuild(sources, |previous, snapshot| Index::new(previous, snapshot, sources))
     }
 
-    fn whole(&self, form: Form) -> &Latest<Whole> {
-        match form {
-            Form::Json => &self.inner.json,
-            Form::Protobuf => &self.inner.protobuf,
+    fn v2(&self, format: Format) -> &Memoized<V2Document> {
+        match format {
+            Format::Json => &self.inner.json,
+            Format::Protobuf => &self.inner.protobuf,
         }
     }
 
-    fn make_whole(&self, form: Form) -> Arc<Built<Whole>> {
+    fn build_v2(&self, format: Format) -> Arc<Entry<V2Document>> {
         let sources = &self.inner.sources;
-        self.whole(form).renew(sources, |before, now| Whole::new(form, before, now, sources))
+        self.v2(format).rebuild(sources, |previous, snapshot| V2Document::new(format, previous, snapshot, sources))
     }
 
-    fn v3(&self, key: &str, request: &Request) -> Option<Page> {
-        let index = self.inner.v3.get().unwrap_or_else(|| self.make_index());
+    fn serve_v3(&self, key: &str, request: &Request) -> Option<DocumentResponse> {
+        let index = self.inner.v3.get().unwrap_or_else(|| self.build_v3());
         let compressed = index.value.get(key)?;
         let requested = request.param("hash");
-        if requested.is_some_and(|requested| requested != compressed.hash) && !is_known(compressed, request) {
-            let location = format!("{PREFIX}/{key}?hash={}", compressed.hash);
+        if requested.is_some_and(|requested| requested != compressed.hash) && !etag_matches(compressed, request) {
+            let location = format!("{V3_PREFIX}/{key}?hash={}", compressed.hash);
             let headers = vec![("Location".to_owned(), location)];
             let body = Body::Full(Bytes::new());
-            return Some(Page::Raw(RawResponse { code: 301, content_type: "application/json".into(), headers, body }));
+            return Some(DocumentResponse::Raw(RawResponse {
+                code: 301,
+                content_type: "application/json".into(),
+                headers,
+                body,
+            }));
         }
         Some(respond(compressed, request, requested.is_some()))
     }
@@ -121,32 +127,32 @@ fn group_versions(kinds: &Registry) -> Vec<(String, String)> {
 }
 
 /// The first format of `/openapi/v2` that the client accepts and the server supports.
-fn form(accept: &str) -> Option<Form> {
-    let is_protobuf = |media_type: &str| matches!(media_type, PROTOBUF | PROTOBUF_OLD);
+fn negotiate_format(accept: &str) -> Option<Format> {
+    let is_protobuf = |media_type: &str| matches!(media_type, PROTOBUF | PROTOBUF_LEGACY);
     let first = accept.split(',').map(media_type).find(|first| is_json(first) || is_protobuf(first));
     match first {
-        Some(first) if is_protobuf(first) => Some(Form::Protobuf),
+        Some(first) if is_protobuf(first) => Some(Format::Protobuf),
         None if !accept.is_empty() => None,
-        _ => Some(Form::Json),
+        _ => Some(Format::Json),
     }
 }
 
-fn is_known(compressed: &CompressedDocument, request: &Request) -> bool {
+fn etag_matches(compressed: &CompressedDocument, request: &Request) -> bool {
     request.if_none_match.as_deref().and_then(|etag| etag.strip_prefix('"')?.strip_suffix('"'))
         == Some(compressed.hash.as_str())
 }
 
 /// Responds with a document in an encoding that the client accepts.
-fn respond(compressed: &CompressedDocument, request: &Request, immutable: bool) -> Page {
+fn respond(compressed: &CompressedDocument, request: &Request, immutable: bool) -> DocumentResponse {
     let etag = format!("\"{}\"", compressed.hash);
-    if is_known(compressed, request) {
-        return document(304, compressed.content_type, Body::Full(Bytes::new()), etag, false);
+    if etag_matches(compressed, request) {
+        return document_response(304, compressed.content_type, Body::Full(Bytes::new()), etag, false);
     }
     if !request.gzip {
-        return document(200, compressed.content_type, compressed.plain(), etag, immutable);
+        return document_response(200, compressed.content_type, compressed.uncompressed(), etag, immutable);
     }
-    let mut response = document(200, compressed.content_type, compressed.compressed(), etag, immutable);
-    if let Page::Raw(raw) = &mut response {
+    let mut response = document_response(200, compressed.content_type, compressed.compressed(), etag, immutable);
+    if let DocumentResponse::Raw(raw) = &mut response {
         raw.headers.push(("Content-Encoding".to_owned(), "gzip".to_owned()));
     }
     response
@@ -157,43 +163,44 @@ impl Documents for OpenApi {
         let (this, sources) = (self.clone(), &self.inner.sources);
         match request.info.path.as_str() {
             "/openapi/v2" => {
-                let form = form(&request.accept).filter(|form| !self.whole(*form).is_new(sources))?;
-                Some(Box::new(move || _ = this.make_whole(form)))
+                let format =
+                    negotiate_format(&request.accept).filter(|format| !self.v2(*format).is_current(sources))?;
+                Some(Box::new(move || _ = this.build_v2(format)))
             }
-            path if path.starts_with(PREFIX) && !self.inner.v3.is_new(sources) => {
-                Some(Box::new(move || _ = this.make_index()))
+            path if path.starts_with(V3_PREFIX) && !self.inner.v3.is_current(sources) => {
+                Some(Box::new(move || _ = this.build_v3()))
             }
             _ => None,
         }
     }
 
-    fn handle(&self, request: &Request) -> Option<Page> {
+    fn handle(&self, request: &Request) -> Option<DocumentResponse> {
         let path = request.info.path.as_str();
         if path == "/openapi/v2" {
-            let Some(form) = form(&request.accept) else { return Some(not_acceptable()) };
-            let whole = self.whole(form).get().unwrap_or_else(|| self.make_whole(form));
-            return Some(respond(&whole.value.compressed, request, false));
+            let Some(format) = negotiate_format(&request.accept) else { return Some(not_acceptable()) };
+            let v2 = self.v2(format).get().unwrap_or_else(|| self.build_v2(format));
+            return Some(respond(&v2.value.compressed, request, false));
         }
-        let rest = path.strip_prefix(PREFIX)?;
+        let rest = path.strip_prefix(V3_PREFIX)?;
         if rest.is_empty() || rest == "/" {
-            let built = self.inner.v3.get().unwrap_or_else(|| self.make_index());
+            let built = self.inner.v3.get().unwrap_or_else(|| self.build_v3());
             let Index { body, etag, .. } = &built.value;
             if request.if_none_match.as_deref() == Some(etag.as_str()) {
-                return Some(document(304, JSON, Body::Full(Bytes::new()), etag.clone(), false));
+                return Some(document_response(304, JSON, Body::Full(Bytes::new()), etag.clone(), false));
             }
-            return Some(document(200, JSON, Body::Full(body.clone()), etag.clone(), false));
+            return Some(document_response(200, JSON, Body::Full(body.clone()), etag.clone(), false));
         }
         let key = rest.strip_prefix('/')?;
         if !accepts_json(&request.accept) {
             return Some(not_acceptable());
         }
-        Some(self.v3(key, request).unwrap_or_else(missing))
+        Some(self.serve_v3(key, request).unwrap_or_else(not_found))
     }
 }
 
 /// Upstream gives no further detail.
-fn missing() -> Page {
-    Page::Raw(RawResponse {
+fn not_found() -> DocumentResponse {
+    DocumentResponse::Raw(RawResponse {
         code: 404,
         content_type: String::new(),
         headers: Vec::new(),
@@ -209,16 +216,16 @@ fn is_json(media_type: &str) -> bool {
     matches!(media_type, JSON | "application/*" | "*/*")
 }
 
-fn not_acceptable() -> Page {
-    Page::Status(Box::new(Status::not_acceptable([JSON])))
+fn not_acceptable() -> DocumentResponse {
+    DocumentResponse::Status(Box::new(Status::not_acceptable([JSON])))
 }
 
-fn document(code: u16, content_type: &str, body: Body, etag: String, immutable: bool) -> Page {
+fn document_response(code: u16, content_type: &str, body: Body, etag: String, immutable: bool) -> DocumentResponse {
     let mut headers = vec![("ETag".to_owned(), etag), ("Vary".to_owned(), "Accept-Encoding, Accept".to_owned())];
     if immutable {
         headers.push(("Cache-Control".to_owned(), "public, immutable".to_owned()));
     }
-    Page::Raw(RawResponse { code, content_type: content_type.into(), headers, body })
+    DocumentResponse::Raw(RawResponse { code, content_type: content_type.into(), headers, body })
 }
 
 fn bearer_token() -> Value {

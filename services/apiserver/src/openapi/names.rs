@@ -6,44 +6,44 @@ pub(super) fn document_key(group: &str, version: &str) -> String {
 }
 
 /// Capitalizes a word, which turns a JSON field name into its Go name.
-pub(super) fn capital(word: &str) -> String {
-    let mut letters = word.chars();
-    letters.next().map(|first| first.to_uppercase().collect::<String>() + letters.as_str()).unwrap_or_default()
+pub(super) fn capitalize(word: &str) -> String {
+    let mut chars = word.chars();
+    chars.next().map(|first| first.to_uppercase().collect::<String>() + chars.as_str()).unwrap_or_default()
 }
 
 /// The group as used in names: `core`, `apps`, `rbacAuthorization`.
-pub(super) fn group_word(group: &str) -> String {
+pub(super) fn camel_case_group(group: &str) -> String {
     if group.is_empty() {
         return "core".to_owned();
     }
     let short = group.strip_suffix(".k8s.io").unwrap_or(group);
     let mut words = short.split('.');
     let first = words.next().unwrap_or_default().to_owned();
-    words.fold(first, |name, word| name + &capital(word))
+    words.fold(first, |name, word| name + &capitalize(word))
 }
 
 /// The same, capitalized: `RbacAuthorization`.
-pub(super) fn group_part(group: &str) -> String {
-    capital(&group_word(group))
+pub(super) fn pascal_case_group(group: &str) -> String {
+    capitalize(&camel_case_group(group))
 }
 
 /// The group and version as used in operation IDs: `RbacAuthorizationV1`.
 pub(super) fn operation_part(group: &str, version: &str) -> String {
-    group_part(group) + &capital(version)
+    pascal_case_group(group) + &capitalize(version)
 }
 
 /// The tag of a group and version: `rbacAuthorization_v1`.
 pub(super) fn tag(group: &str, version: &str) -> String {
-    format!("{}_{version}", group_word(group))
+    format!("{}_{version}", camel_case_group(group))
 }
 
 /// A subresource or a method in operation ids: `Ephemeralcontainers`.
 pub(super) fn subresource_part(name: &str) -> String {
-    capital(name)
+    capitalize(name)
 }
 
 /// A kind in a sentence: `a Pod`, `an Event`, `Endpoints`.
-pub(super) fn one(kind: &str) -> String {
+pub(super) fn with_article(kind: &str) -> String {
     if kind.ends_with('s') && !kind.ends_with("ss") {
         return kind.to_owned();
     }
@@ -61,6 +61,9 @@ mod tests {
         assert_eq!(operation_part("", "v1"), "CoreV1");
         assert_eq!(operation_part("flowcontrol.apiserver.k8s.io", "v1"), "FlowcontrolApiserverV1");
         assert_eq!(tag("apps", "v1"), "apps_v1");
-        assert_eq!(["Pod", "Event", "Endpoints", "Ingress"].map(one), ["a Pod", "an Event", "Endpoints", "an Ingress"]);
+        assert_eq!(
+            ["Pod", "Event", "Endpoints", "Ingress"].map(with_article),
+            ["a Pod", "an Event", "Endpoints", "an Ingress"]
+        );
     }
 }

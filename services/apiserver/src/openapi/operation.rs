@@ -6,18 +6,19 @@ use trireme_machinery::gvk::GroupVersionKind;
 use super::schemas::Dialect;
 
 /// The response media types of discovery and built-in kinds.
-pub(super) const FORMS: &[&str] = &["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
+pub(super) const MEDIA_TYPES: &[&str] =
+    &["application/json", "application/yaml", "application/vnd.kubernetes.protobuf"];
 pub(super) const OK: &[(&str, &str)] = &[("200", "OK")];
 
 /// An operation: one method on one path.
 pub(super) struct Operation {
     pub(super) method: &'static str,
     pub(super) tag: String,
-    pub(super) text: String,
+    pub(super) description: String,
     pub(super) id: String,
     /// The action and the kind that it applies to. Omitted for non-resource paths.
     pub(super) action: &'static str,
-    pub(super) of: Option<GroupVersionKind>,
+    pub(super) gvk: Option<GroupVersionKind>,
     pub(super) parameters: Vec<Value>,
     /// The request body's schema and media types.
     pub(super) body: Option<Value>,
@@ -32,7 +33,7 @@ pub(super) struct Operation {
 pub(super) fn path(dialect: Dialect, operations: Vec<Operation>) -> Value {
     let common: Vec<Value> = match operations.as_slice() {
         [first, others @ ..] => {
-            let is_common = |one: &&Value| others.iter().all(|other| other.parameters.contains(one));
+            let is_common = |parameter: &&Value| others.iter().all(|other| other.parameters.contains(parameter));
             first.parameters.iter().filter(is_common).cloned().collect()
         }
         [] => Vec::new(),
@@ -49,10 +50,10 @@ pub(super) fn path(dialect: Dialect, operations: Vec<Operation>) -> Value {
 }
 
 /// A parameter of a path or query.
-pub(super) fn parameter(dialect: Dialect, location: &str, name: &str, ty: &str, text: Option<String>) -> Value {
+pub(super) fn parameter(dialect: Dialect, location: &str, name: &str, ty: &str, description: Option<String>) -> Value {
     let mut parameter = json!({"name": name, "in": location});
-    if let Some(text) = text {
-        parameter["description"] = text.into();
+    if let Some(description) = description {
+        parameter["description"] = description.into();
     }
     if location == "path" {
         parameter["required"] = json!(true);
@@ -68,11 +69,11 @@ pub(super) fn parameter(dialect: Dialect, location: &str, name: &str, ty: &str, 
 
 impl Operation {
     fn into_json(mut self, dialect: Dialect) -> Value {
-        let mut to_json = json!({"tags": [self.tag], "description": self.text, "operationId": self.id});
+        let mut out = json!({"tags": [self.tag], "description": self.description, "operationId": self.id});
         let is_v3 = dialect == Dialect::V3;
         if let Some(schema) = self.body {
             let mut body = match dialect {
-                Dialect::V3 => json!({"content": each(self.consumes, &schema)}),
+                Dialect::V3 => json!({"content": content_map(self.consumes, &schema)}),
                 Dialect::V2 => json!({"name": "body", "in": "body", "schema": schema}),
             };
             // The body of a delete is optional.
@@ -80,42 +81,46 @@ impl Operation {
                 body["required"] = json!(true);
             }
             if is_v3 {
-                to_json["requestBody"] = body;
+                out["requestBody"] = body;
             } else {
                 self.parameters.push(body);
             }
         }
         if !self.parameters.is_empty() {
-            to_json["parameters"] = sorted(self.parameters);
+            out["parameters"] = sorted(self.parameters);
         }
         let mut responses = Map::new();
-        for (code, text) in self.codes {
+        for (code, description) in self.codes {
             let response = match dialect {
-                Dialect::V3 => json!({"description": text, "content": each(self.produces, &self.response_schema)}),
-                Dialect::V2 => json!({"description": text, "schema": self.response_schema}),
+                Dialect::V3 => {
+                    json!({"description": description, "content": content_map(self.produces, &self.response_schema)})
+                }
+                Dialect::V2 => json!({"description": description, "schema": self.response_schema}),
             };
             responses.insert((*code).to_owned(), response);
         }
         responses.insert("401".to_owned(), json!({"description": "Unauthorized"}));
-        to_json["responses"] = Value::Object(responses);
+        out["responses"] = Value::Object(responses);
         if !is_v3 {
-            (to_json["produces"], to_json["schemes"]) = (json!(self.produces), json!(["https"]));
+            (out["produces"], out["schemes"]) = (json!(self.produces), json!(["https"]));
             if !self.consumes.is_empty() {
-                to_json["consumes"] = json!(self.consumes);
+                out["consumes"] = json!(self.consumes);
             }
         }
-        if let Some(of) = self.of {
-            to_json["x-kubernetes-action"] = self.action.into();
-            to_json["x-kubernetes-group-version-kind"] =
-                json!({"group": of.group, "version": of.version, "kind": of.kind});
+        if let Some(gvk) = self.gvk {
+            out["x-kubernetes-action"] = self.action.into();
+            out["x-kubernetes-group-version-kind"] =
+                json!({"group": gvk.group, "version": gvk.version, "kind": gvk.kind});
         }
-        to_json
+        out
     }
 }
 
 /// The same schema for each media type.
-fn each(forms: &[&str], schema: &Value) -> Value {
-    Value::Object(forms.iter().map(|form| ((*form).to_owned(), json!({ "schema": schema }))).collect())
+fn content_map(media_types: &[&str], schema: &Value) -> Value {
+    Value::Object(
+        media_types.iter().map(|media_type| ((*media_type).to_owned(), json!({ "schema": schema }))).collect(),
+    )
 }
 
 fn sorted(mut parameters: Vec<Value>) -> Value {

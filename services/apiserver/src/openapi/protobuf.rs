@@ -8,56 +8,58 @@
 use prost::encoding::{WireType, encode_key, encode_varint};
 use serde_json::{Map, Value};
 
-use super::encoded::Encoded;
+use super::encoded::EncodedMap;
 
 /// How a value is encoded.
 enum Shape {
     Text,
-    Flag,
-    Whole,
-    Real,
+    Bool,
+    Integer,
+    Double,
     /// Any value, as YAML text (of which JSON is a subset).
     Any,
     /// A message with these fields.
-    Message(&'static Fields),
+    Message(&'static MessageSchema),
     /// A repeated field, from a list or from a single value.
-    Each(&'static Shape),
+    Repeated(&'static Shape),
     /// A message that wraps the value in this field number.
-    Inside(u32, &'static Shape),
+    Wrapped(u32, &'static Shape),
     /// A message with an object's named entries in this field number.
-    Named(u32, &'static Shape),
+    NamedEntries(u32, &'static Shape),
     /// A schema or a boolean.
-    SchemaOrFlag,
+    SchemaOrBool,
     /// A parameter, whose variant is selected by `in`.
     Parameter,
 }
 
 /// The fields of a message.
-struct Fields {
-    known: &'static [(&'static str, u32, Shape)],
+struct MessageSchema {
+    fields: &'static [(&'static str, u32, Shape)],
     /// The field number of `x-…` extensions.
     extensions: u32,
 }
 
-use Shape::{Any, Each, Flag, Inside, Message, Named, Parameter, Real, SchemaOrFlag, Text, Whole};
+use Shape::{Any, Bool, Double, Integer, Message, NamedEntries, Parameter, Repeated, SchemaOrBool, Text, Wrapped};
 
-static DOCUMENT: Fields = Fields {
-    known: &[
+static DOCUMENT: MessageSchema = MessageSchema {
+    fields: &[
         ("swagger", 1, Text),
-        ("info", 2, Message(&Fields { known: &[("title", 1, Text), ("version", 2, Text)], extensions: 7 })),
-        ("security", 12, Each(&Named(1, &Inside(1, &Each(&Text))))),
-        ("securityDefinitions", 13, Named(1, &Inside(2, &Message(&API_KEY)))),
+        ("info", 2, Message(&MessageSchema { fields: &[("title", 1, Text), ("version", 2, Text)], extensions: 7 })),
+        ("security", 12, Repeated(&NamedEntries(1, &Wrapped(1, &Repeated(&Text))))),
+        ("securityDefinitions", 13, NamedEntries(1, &Wrapped(2, &Message(&API_KEY)))),
     ],
     extensions: 16,
 };
 const PATHS: (u32, u32, Shape) = (8, 2, Message(&PATH));
 const DEFINITIONS: (u32, u32, Shape) = (9, 1, Message(&SCHEMA));
 
-static API_KEY: Fields =
-    Fields { known: &[("type", 1, Text), ("name", 2, Text), ("in", 3, Text), ("description", 4, Text)], extensions: 5 };
+static API_KEY: MessageSchema = MessageSchema {
+    fields: &[("type", 1, Text), ("name", 2, Text), ("in", 3, Text), ("description", 4, Text)],
+    extensions: 5,
+};
 
-static PATH: Fields = Fields {
-    known: &[
+static PATH: MessageSchema = MessageSchema {
+    fields: &[
         ("get", 2, Message(&OPERATION)),
         ("put", 3, Message(&OPERATION)),
         ("post", 4, Message(&OPERATION)),
@@ -65,118 +67,122 @@ static PATH: Fields = Fields {
         ("options", 6, Message(&OPERATION)),
         ("head", 7, Message(&OPERATION)),
         ("patch", 8, Message(&OPERATION)),
-        ("parameters", 9, Each(&Parameter)),
+        ("parameters", 9, Repeated(&Parameter)),
     ],
     extensions: 10,
 };
 
-static OPERATION: Fields = Fields {
-    known: &[
-        ("tags", 1, Each(&Text)),
+static OPERATION: MessageSchema = MessageSchema {
+    fields: &[
+        ("tags", 1, Repeated(&Text)),
         ("summary", 2, Text),
         ("description", 3, Text),
         ("operationId", 5, Text),
-        ("produces", 6, Each(&Text)),
-        ("consumes", 7, Each(&Text)),
-        ("parameters", 8, Each(&Parameter)),
-        ("responses", 9, Named(1, &Inside(1, &Message(&RESPONSE)))),
-        ("schemes", 10, Each(&Text)),
-        ("deprecated", 11, Flag),
+        ("produces", 6, Repeated(&Text)),
+        ("consumes", 7, Repeated(&Text)),
+        ("parameters", 8, Repeated(&Parameter)),
+        ("responses", 9, NamedEntries(1, &Wrapped(1, &Message(&RESPONSE)))),
+        ("schemes", 10, Repeated(&Text)),
+        ("deprecated", 11, Bool),
     ],
     extensions: 13,
 };
 
-static RESPONSE: Fields =
-    Fields { known: &[("description", 1, Text), ("schema", 2, Inside(1, &Message(&SCHEMA)))], extensions: 5 };
+static RESPONSE: MessageSchema =
+    MessageSchema { fields: &[("description", 1, Text), ("schema", 2, Wrapped(1, &Message(&SCHEMA)))], extensions: 5 };
 
 /// Parameters by their location in a request.
-static BODY: Shape = Inside(1, &Inside(1, &Message(&BODY_PARAMETER)));
-static QUERY: Shape = Inside(1, &Inside(2, &Inside(3, &Message(&QUERY_PARAMETER))));
-static IN_PATH: Shape = Inside(1, &Inside(2, &Inside(4, &Message(&PATH_PARAMETER))));
+static BODY: Shape = Wrapped(1, &Wrapped(1, &Message(&BODY_PARAMETER)));
+static QUERY: Shape = Wrapped(1, &Wrapped(2, &Wrapped(3, &Message(&QUERY_PARAMETER))));
+static IN_PATH: Shape = Wrapped(1, &Wrapped(2, &Wrapped(4, &Message(&PATH_PARAMETER))));
 
-static BODY_PARAMETER: Fields = Fields {
-    known: &[
+static BODY_PARAMETER: MessageSchema = MessageSchema {
+    fields: &[
         ("description", 1, Text),
         ("name", 2, Text),
         ("in", 3, Text),
-        ("required", 4, Flag),
+        ("required", 4, Bool),
         ("schema", 5, Message(&SCHEMA)),
     ],
     extensions: 6,
 };
 
-static QUERY_PARAMETER: Fields = Fields {
-    known: &[
-        ("required", 1, Flag),
+static QUERY_PARAMETER: MessageSchema = MessageSchema {
+    fields: &[
+        ("required", 1, Bool),
         ("in", 2, Text),
         ("description", 3, Text),
         ("name", 4, Text),
         ("type", 6, Text),
         ("format", 7, Text),
-        ("uniqueItems", 20, Flag),
+        ("uniqueItems", 20, Bool),
     ],
     extensions: 23,
 };
 
-static PATH_PARAMETER: Fields = Fields {
-    known: &[
-        ("required", 1, Flag),
+static PATH_PARAMETER: MessageSchema = MessageSchema {
+    fields: &[
+        ("required", 1, Bool),
         ("in", 2, Text),
         ("description", 3, Text),
         ("name", 4, Text),
         ("type", 5, Text),
         ("format", 6, Text),
-        ("uniqueItems", 19, Flag),
+        ("uniqueItems", 19, Bool),
     ],
     extensions: 22,
 };
 
-static SCHEMA: Fields = Fields {
-    known: &[
+static SCHEMA: MessageSchema = MessageSchema {
+    fields: &[
         ("$ref", 1, Text),
         ("format", 2, Text),
         ("title", 3, Text),
         ("description", 4, Text),
         ("default", 5, Any),
-        ("multipleOf", 6, Real),
-        ("maximum", 7, Real),
-        ("exclusiveMaximum", 8, Flag),
-        ("minimum", 9, Real),
-        ("exclusiveMinimum", 10, Flag),
-        ("maxLength", 11, Whole),
-        ("minLength", 12, Whole),
+        ("multipleOf", 6, Double),
+        ("maximum", 7, Double),
+        ("exclusiveMaximum", 8, Bool),
+        ("minimum", 9, Double),
+        ("exclusiveMinimum", 10, Bool),
+        ("maxLength", 11, Integer),
+        ("minLength", 12, Integer),
         ("pattern", 13, Text),
-        ("maxItems", 14, Whole),
-        ("minItems", 15, Whole),
-        ("uniqueItems", 16, Flag),
-        ("maxProperties", 17, Whole),
-        ("minProperties", 18, Whole),
-        ("required", 19, Each(&Text)),
-        ("enum", 20, Each(&Any)),
-        ("additionalProperties", 21, SchemaOrFlag),
-        ("type", 22, Inside(1, &Each(&Text))),
-        ("items", 23, Inside(1, &Message(&SCHEMA))),
-        ("allOf", 24, Each(&Message(&SCHEMA))),
-        ("properties", 25, Named(1, &Message(&SCHEMA))),
-        ("externalDocs", 29, Message(&Fields { known: &[("description", 1, Text), ("url", 2, Text)], extensions: 3 })),
+        ("maxItems", 14, Integer),
+        ("minItems", 15, Integer),
+        ("uniqueItems", 16, Bool),
+        ("maxProperties", 17, Integer),
+        ("minProperties", 18, Integer),
+        ("required", 19, Repeated(&Text)),
+        ("enum", 20, Repeated(&Any)),
+        ("additionalProperties", 21, SchemaOrBool),
+        ("type", 22, Wrapped(1, &Repeated(&Text))),
+        ("items", 23, Wrapped(1, &Message(&SCHEMA))),
+        ("allOf", 24, Repeated(&Message(&SCHEMA))),
+        ("properties", 25, NamedEntries(1, &Message(&SCHEMA))),
+        (
+            "externalDocs",
+            29,
+            Message(&MessageSchema { fields: &[("description", 1, Text), ("url", 2, Text)], extensions: 3 }),
+        ),
         ("example", 30, Any),
     ],
     extensions: 31,
 };
 
 /// Encodes the document. `head` is everything except definitions and paths.
-pub(super) fn document(head: &Value, definitions: &Encoded, paths: &Encoded) -> Vec<u8> {
+pub(super) fn document(head: &Value, definitions: &EncodedMap, paths: &EncodedMap) -> Vec<u8> {
     let mut out = Vec::new();
     if let Value::Object(head) = head {
-        fields(&DOCUMENT, head, &mut out);
+        write_fields(&DOCUMENT, head, &mut out);
     }
-    out.extend(more(definitions, paths));
+    out.extend(encode_additions(definitions, paths));
     out
 }
 
 /// Bytes to append to an encoded document to add definitions and paths. Protobuf merges repeated occurrences of a
 /// message field.
-pub(super) fn more(definitions: &Encoded, paths: &Encoded) -> Vec<u8> {
+pub(super) fn encode_additions(definitions: &EncodedMap, paths: &EncodedMap) -> Vec<u8> {
     let mut out = Vec::new();
     parts(&PATHS, paths, &mut out);
     parts(&DEFINITIONS, definitions, &mut out);
@@ -184,45 +190,45 @@ pub(super) fn more(definitions: &Encoded, paths: &Encoded) -> Vec<u8> {
 }
 
 /// Decodes one part at a time, because all of them together would be large.
-fn parts((number, inner, shape): &(u32, u32, Shape), parts: &Encoded, out: &mut Vec<u8>) {
-    within(*number, out, |out| parts.each(|name, part| named(*inner, shape, name, &part, out)));
+fn parts((number, inner, shape): &(u32, u32, Shape), parts: &EncodedMap, out: &mut Vec<u8>) {
+    write_nested(*number, out, |out| parts.for_each(|name, part| write_named(*inner, shape, name, &part, out)));
 }
 
-fn fields(table: &Fields, object: &Map<String, Value>, out: &mut Vec<u8>) {
+fn write_fields(table: &MessageSchema, object: &Map<String, Value>, out: &mut Vec<u8>) {
     for (key, value) in object {
         if key.starts_with("x-") {
-            named(table.extensions, &Any, key, value, out);
-        } else if let Some((_, number, shape)) = table.known.iter().find(|(known, ..)| known == key) {
-            put(*number, shape, value, out);
+            write_named(table.extensions, &Any, key, value, out);
+        } else if let Some((_, number, shape)) = table.fields.iter().find(|(name, ..)| name == key) {
+            write_value(*number, shape, value, out);
         }
     }
 }
 
-fn put(number: u32, shape: &Shape, value: &Value, out: &mut Vec<u8>) {
+fn write_value(number: u32, shape: &Shape, value: &Value, out: &mut Vec<u8>) {
     match (shape, value) {
         (Text, Value::String(text)) => bytes(number, text.as_bytes(), out),
-        (Flag, Value::Bool(flag)) => varint(number, u64::from(*flag), out),
-        (Whole, Value::Number(whole)) => varint(number, whole.as_u64().unwrap_or_default(), out),
-        (Real, Value::Number(real)) => {
+        (Bool, Value::Bool(flag)) => write_varint(number, u64::from(*flag), out),
+        (Integer, Value::Number(integer)) => write_varint(number, integer.as_u64().unwrap_or_default(), out),
+        (Double, Value::Number(double)) => {
             encode_key(number, WireType::SixtyFourBit, out);
-            out.extend(real.as_f64().unwrap_or_default().to_le_bytes());
+            out.extend(double.as_f64().unwrap_or_default().to_le_bytes());
         }
-        (Any, value) => within(number, out, |out| bytes(2, value.to_string().as_bytes(), out)),
-        (Message(table), Value::Object(object)) => within(number, out, |out| fields(table, object, out)),
-        (Each(shape), Value::Array(items)) => items.iter().for_each(|item| put(number, shape, item, out)),
-        (Each(shape), one) => put(number, shape, one, out),
-        (Inside(inner, shape), value) => within(number, out, |out| put(*inner, shape, value, out)),
-        (Named(inner, shape), Value::Object(entries)) => within(number, out, |out| {
-            entries.iter().for_each(|(name, value)| named(*inner, shape, name, value, out));
+        (Any, value) => write_nested(number, out, |out| bytes(2, value.to_string().as_bytes(), out)),
+        (Message(table), Value::Object(object)) => write_nested(number, out, |out| write_fields(table, object, out)),
+        (Repeated(shape), Value::Array(items)) => items.iter().for_each(|item| write_value(number, shape, item, out)),
+        (Repeated(shape), single) => write_value(number, shape, single, out),
+        (Wrapped(inner, shape), value) => write_nested(number, out, |out| write_value(*inner, shape, value, out)),
+        (NamedEntries(inner, shape), Value::Object(entries)) => write_nested(number, out, |out| {
+            entries.iter().for_each(|(name, value)| write_named(*inner, shape, name, value, out));
         }),
-        (SchemaOrFlag, value) => {
-            let (inner, shape) = if value.is_boolean() { (2, Flag) } else { (1, Message(&SCHEMA)) };
-            within(number, out, |out| put(inner, &shape, value, out));
+        (SchemaOrBool, value) => {
+            let (inner, shape) = if value.is_boolean() { (2, Bool) } else { (1, Message(&SCHEMA)) };
+            write_nested(number, out, |out| write_value(inner, &shape, value, out));
         }
         (Parameter, value) => match value["in"].as_str() {
-            Some("body") => put(number, &BODY, value, out),
-            Some("query") => put(number, &QUERY, value, out),
-            Some("path") => put(number, &IN_PATH, value, out),
+            Some("body") => write_value(number, &BODY, value, out),
+            Some("query") => write_value(number, &QUERY, value, out),
+            Some("path") => write_value(number, &IN_PATH, value, out),
             _ => {}
         },
         _ => {}
@@ -230,15 +236,15 @@ fn put(number: u32, shape: &Shape, value: &Value, out: &mut Vec<u8>) {
 }
 
 /// Writes a name and its value.
-fn named(number: u32, shape: &Shape, name: &str, value: &Value, out: &mut Vec<u8>) {
-    within(number, out, |out| {
+fn write_named(number: u32, shape: &Shape, name: &str, value: &Value, out: &mut Vec<u8>) {
+    write_nested(number, out, |out| {
         bytes(1, name.as_bytes(), out);
-        put(2, shape, value, out);
+        write_value(2, shape, value, out);
     });
 }
 
 /// Writes a nested message.
-fn within(number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
+fn write_nested(number: u32, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
     let mut message = Vec::new();
     write(&mut message);
     bytes(number, &message, out);
@@ -250,7 +256,7 @@ fn bytes(number: u32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend(bytes);
 }
 
-fn varint(number: u32, value: u64, out: &mut Vec<u8>) {
+fn write_varint(number: u32, value: u64, out: &mut Vec<u8>) {
     encode_key(number, WireType::Varint, out);
     encode_varint(value, out);
 }
@@ -263,7 +269,7 @@ mod tests {
 
     fn schema(value: &Value) -> Vec<u8> {
         let mut out = Vec::new();
-        fields(&SCHEMA, value.as_object().unwrap(), &mut out);
+        write_fields(&SCHEMA, value.as_object().unwrap(), &mut out);
         out
     }
 

@@ -9,7 +9,7 @@ use super::Specification;
 /// The group versions of aggregated API servers.
 #[derive(Default)]
 pub(crate) struct Remotes {
-    known: Vec<Arc<Remote>>,
+    remotes: Vec<Arc<Remote>>,
 }
 
 /// A group version of an aggregated API server.
@@ -27,7 +27,7 @@ pub(crate) struct Remote {
     /// Whether the entry is up to date.
     pub(crate) fresh: bool,
     /// The location of its own `/openapi/v3` document.
-    pub(crate) document: Option<String>,
+    pub(crate) openapi_v3_url: Option<String>,
     /// The contents of its Swagger document.
     pub(crate) specification: Option<Arc<Specification>>,
     /// That document's ETag; empty if there is none.
@@ -39,30 +39,30 @@ pub(crate) struct Remote {
 impl Remotes {
     /// Creates the set from these group versions.
     #[must_use]
-    pub(crate) fn new(known: Vec<Arc<Remote>>) -> Self {
-        Self { known }
+    pub(crate) fn new(remotes: Vec<Arc<Remote>>) -> Self {
+        Self { remotes }
     }
 
     /// Iterates over the group versions.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<Remote>> {
-        self.known.iter()
+        self.remotes.iter()
     }
 
     /// Looks up a group version.
     #[must_use]
     pub(crate) fn get(&self, group: &str, version: &str) -> Option<&Arc<Remote>> {
-        self.known.iter().find(|remote| remote.group == group && remote.version == version)
+        self.remotes.iter().find(|remote| remote.group == group && remote.version == version)
     }
 
     /// Whether both have the same contents.
     #[must_use]
-    pub(crate) fn is(&self, other: &Self) -> bool {
-        self.known.len() == other.known.len() && self.known.iter().zip(&other.known).all(|(a, b)| a.is(b))
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.remotes.len() == other.remotes.len() && self.remotes.iter().zip(&other.remotes).all(|(a, b)| a.is_same(b))
     }
 
     /// The contents of their Swagger documents.
     pub(crate) fn specifications(&self) -> impl Iterator<Item = &Specification> {
-        self.known.iter().filter_map(|remote| remote.specification.as_deref())
+        self.remotes.iter().filter_map(|remote| remote.specification.as_deref())
     }
 }
 
@@ -71,21 +71,26 @@ impl Remotes {
 impl Remote {
     /// Its entry in the aggregated document.
     #[must_use]
-    pub(crate) fn discovery(&self) -> Value {
+    pub(crate) fn discovery_entry(&self) -> Value {
         let mut entry = self.entry.clone();
         entry["version"] = json!(self.version);
         entry["freshness"] = json!(if self.fresh { "Current" } else { "Stale" });
         entry
     }
 
-    fn is(&self, other: &Self) -> bool {
-        let facts = |it: &Self| (it.group_priority, it.version_priority, it.fresh);
-        let same = match (&self.specification, &other.specification) {
-            (Some(a), Some(b)) => a.is(b),
+    fn is_same(&self, other: &Self) -> bool {
+        let attributes = |remote: &Self| (remote.group_priority, remote.version_priority, remote.fresh);
+        let same_specification = match (&self.specification, &other.specification) {
+            (Some(a), Some(b)) => a.is_same(b),
             (None, None) => true,
             _ => false,
         };
-        let names = |it: &Self| (it.group.clone(), it.version.clone(), it.document.clone(), it.etag.clone());
-        same && facts(self) == facts(other) && names(self) == names(other) && self.entry == other.entry
+        let names = |remote: &Self| {
+            (remote.group.clone(), remote.version.clone(), remote.openapi_v3_url.clone(), remote.etag.clone())
+        };
+        same_specification
+            && attributes(self) == attributes(other)
+            && names(self) == names(other)
+            && self.entry == other.entry
     }
 }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 use trireme_kinds::Registry;
 
-use super::encoded::Encoded;
-use super::operation::{self, FORMS, OK, Operation};
+use super::encoded::EncodedMap;
+use super::operation::{self, MEDIA_TYPES, OK, Operation};
 use super::schemas::{META, Schemas, VERSION_INFO};
 use super::{JSON, names};
 
@@ -13,7 +13,7 @@ pub(super) struct Root {
     /// The path without the slashes around it, which is its document's key.
     pub(super) key: String,
     tag: String,
-    text: &'static str,
+    description: &'static str,
     id: String,
     /// The response type; `None` means a string.
     ty: Option<String>,
@@ -22,23 +22,18 @@ pub(super) struct Root {
 
 /// All roots, with those of API groups last.
 pub(super) fn all(kinds: &Registry) -> Vec<Root> {
-    let root = |key: &str, tag: &str, text: &'static str, id: &str, ty, produces: &'static [&'static str]| Root {
-        key: key.to_owned(),
-        tag: tag.to_owned(),
-        text,
-        id: id.to_owned(),
-        ty,
-        produces,
+    let root = |key: &str, tag: &str, description: &'static str, id: &str, ty, produces: &'static [&'static str]| {
+        Root { key: key.to_owned(), tag: tag.to_owned(), description, id: id.to_owned(), ty, produces }
     };
     let meta = |name: &str| Some(format!("{META}.{name}"));
     let versions = "get available API versions";
     let configuration = "get service account issuer OpenID configuration, also known as the 'OIDC discovery doc'";
     let keys = "get service account issuer OpenID JSON Web Key Set (contains public token verification keys)";
-    let code = "get the version information for this server";
+    let version_info = "get the version information for this server";
     let mut all = vec![
-        root("api", "core", versions, "getCoreAPIVersions", meta("APIVersions"), FORMS),
-        root("apis", "apis", versions, "getAPIVersions", meta("APIGroupList"), FORMS),
-        root("version", "version", code, "getCodeVersion", Some(VERSION_INFO.to_owned()), &[JSON]),
+        root("api", "core", versions, "getCoreAPIVersions", meta("APIVersions"), MEDIA_TYPES),
+        root("apis", "apis", versions, "getAPIVersions", meta("APIGroupList"), MEDIA_TYPES),
+        root("version", "version", version_info, "getCodeVersion", Some(VERSION_INFO.to_owned()), &[JSON]),
         root(
             ".well-known/openid-configuration",
             "WellKnown",
@@ -61,8 +56,15 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
     groups.sort_unstable();
     groups.dedup();
     for group in groups {
-        let (tag, id) = (names::group_word(group), format!("get{}APIGroup", names::group_part(group)));
-        all.push(root(&format!("apis/{group}"), &tag, "get information of a group", &id, meta("APIGroup"), FORMS));
+        let (tag, id) = (names::camel_case_group(group), format!("get{}APIGroup", names::pascal_case_group(group)));
+        all.push(root(
+            &format!("apis/{group}"),
+            &tag,
+            "get information of a group",
+            &id,
+            meta("APIGroup"),
+            MEDIA_TYPES,
+        ));
     }
     all
 }
@@ -71,17 +73,17 @@ pub(super) fn all(kinds: &Registry) -> Vec<Root> {
 
 impl Root {
     /// Adds the path and the types of its response.
-    pub(super) fn add(self, schemas: &mut Schemas<'_>, paths: &mut Encoded) {
+    pub(super) fn add(self, schemas: &mut Schemas<'_>, paths: &mut EncodedMap) {
         let response_schema = self.ty.map_or_else(|| json!({"type": "string"}), |ty| schemas.refer(&ty));
         // Requests for the issuer's documents declare no media types.
         let consumes: &[&str] = if response_schema.get("type").is_some() { &[] } else { self.produces };
         let get = Operation {
             method: "get",
             tag: self.tag,
-            text: self.text.to_owned(),
+            description: self.description.to_owned(),
             id: self.id,
             action: "",
-            of: None,
+            gvk: None,
             parameters: Vec::new(),
             body: None,
             consumes,

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::schema::{Field, ListKind, Object, Presence, Schema, Shape, TypeId};
 
-use super::encoded::Encoded;
+use super::encoded::EncodedMap;
 use super::{names, reference};
 use crate::describe::describe;
 
@@ -14,7 +14,7 @@ pub(super) const META: &str = "io.k8s.apimachinery.pkg.apis.meta.v1";
 /// The response to a delete. Its descriptions also suit the common fields of object lists.
 pub(super) const STATUS: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.Status";
 const QUANTITY: &str = "io.k8s.apimachinery.pkg.api.resource.Quantity";
-const RAW: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
+const RAW_EXTENSION: &str = "io.k8s.apimachinery.pkg.runtime.RawExtension";
 /// The response type of `/version`.
 pub(super) const VERSION_INFO: &str = "io.k8s.apimachinery.pkg.version.Info";
 const INT_OR_STRING: &str = "io.k8s.apimachinery.pkg.util.intstr.IntOrString";
@@ -24,17 +24,18 @@ const JSON_SCHEMA: &str = "io.k8s.apiextensions-apiserver.pkg.apis.apiextensions
 
 const LIST_TYPE: &str = "x-kubernetes-list-type";
 /// A list that is published without a list type, like the `items` of object lists.
-const UNMARKED_LIST: (&str, &str) = ("io.k8s.apimachinery.pkg.apis.meta.v1.APIResource", "verbs");
+const LIST_WITHOUT_TYPE: (&str, &str) = ("io.k8s.apimachinery.pkg.apis.meta.v1.APIResource", "verbs");
 /// A bytes field that is published with a list type, because it is a slice in Go.
-const MARKED_BYTES: (&str, &str) = ("io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.APIServiceSpec", "caBundle");
+const BYTES_WITH_LIST_TYPE: (&str, &str) =
+    ("io.k8s.kube-aggregator.pkg.apis.apiregistration.v1.APIServiceSpec", "caBundle");
 
 /// Types that have a kind but belong to no resource.
-const BODIES: [(&str, &str, &str); 3] = [
+const BODY_KINDS: [(&str, &str, &str); 3] = [
     ("io.k8s.api.authentication.v1.TokenRequest", "authentication.k8s.io", "TokenRequest"),
     ("io.k8s.api.autoscaling.v1.Scale", "autoscaling", "Scale"),
     ("io.k8s.api.policy.v1.Eviction", "policy", "Eviction"),
 ];
-/// Fields whose published default is their zero value, which the table of facts does not record.
+/// Fields whose published default is their zero value, which the generated schema does not record.
 const ZERO_DEFAULTS: [(&str, &str); 5] = [
     ("io.k8s.api.autoscaling.v1.ScaleSpec", "replicas"),
     ("io.k8s.api.core.v1.AzureDiskVolumeSource", "readOnly"),
@@ -66,9 +67,9 @@ pub(super) struct Schemas<'a> {
     dialect: Dialect,
     /// The kinds that each type represents.
     kinds: BTreeMap<String, Vec<Value>>,
-    wanted: Vec<TypeId>,
+    pending: Vec<TypeId>,
     seen: BTreeSet<TypeId>,
-    done: Encoded,
+    definitions: EncodedMap,
 }
 
 impl<'a> Schemas<'a> {
@@ -83,7 +84,7 @@ impl<'a> Schemas<'a> {
             }
             kinds.entry(name).or_default().push(gvk(&kind.kind));
         }
-        for (name, group, kind) in BODIES {
+        for (name, group, kind) in BODY_KINDS {
             kinds.entry(name.to_owned()).or_default().push(json!({"group": group, "version": "v1", "kind": kind}));
         }
         for name in
@@ -94,7 +95,7 @@ impl<'a> Schemas<'a> {
                 .or_default()
                 .push(json!({"group": "", "version": "v1", "kind": name}));
         }
-        Self { schema, dialect, kinds, wanted: Vec::new(), seen: BTreeSet::new(), done: Encoded::default() }
+        Self { schema, dialect, kinds, pending: Vec::new(), seen: BTreeSet::new(), definitions: EncodedMap::default() }
     }
 
     pub(super) fn dialect(&self) -> Dialect {
@@ -106,7 +107,7 @@ impl<'a> Schemas<'a> {
     }
 
     /// Registers the types shared by all groups as kinds of this group version too.
-    pub(super) fn share(&mut self, group: &str, version: &str) {
+    pub(super) fn add_shared_kinds(&mut self, group: &str, version: &str) {
         // The core group's are already registered.
         if group.is_empty() {
             return;
@@ -120,25 +121,27 @@ impl<'a> Schemas<'a> {
     /// A reference to a type by name. The type is added to the document.
     pub(super) fn refer(&mut self, name: &str) -> Value {
         match self.schema.find(name) {
-            Some(id) => self.want(id),
+            Some(id) => self.enqueue(id),
             None => {
-                let definition = self.other(name);
-                self.done.put_once(name, &definition);
+                let definition = self.standalone_definition(name);
+                self.definitions.put_if_absent(name, &definition);
             }
         }
         reference(self.dialect, name)
     }
 
     /// A type that no kind uses.
-    fn other(&mut self, name: &str) -> Value {
-        let text = json!({"type": "string"});
-        let given = if self.dialect == Dialect::V3 { json!({"type": "string", "default": ""}) } else { text.clone() };
+    fn standalone_definition(&mut self, name: &str) -> Value {
+        let string = json!({"type": "string"});
+        let required_string =
+            if self.dialect == Dialect::V3 { json!({"type": "string", "default": ""}) } else { string.clone() };
         let mut definition = json!({"type": "object"});
         if name == VERSION_INFO {
-            let always = "major minor gitVersion gitCommit gitTreeState buildDate goVersion compiler platform";
-            let always: Vec<&str> = always.split(' ').collect();
-            let more = ["emulationMajor", "emulationMinor", "minCompatibilityMajor", "minCompatibilityMinor"];
-            let fields = always.iter().map(|field| (*field, &given)).chain(more.map(|field| (field, &text)));
+            let required = "major minor gitVersion gitCommit gitTreeState buildDate goVersion compiler platform";
+            let required: Vec<&str> = required.split(' ').collect();
+            let optional = ["emulationMajor", "emulationMinor", "minCompatibilityMajor", "minCompatibilityMinor"];
+            let fields =
+                required.iter().map(|field| (*field, &required_string)).chain(optional.map(|field| (field, &string)));
             let property = |(field, schema): (&str, &Value)| {
                 let mut schema = schema.clone();
                 if let Some(text) = describe(name, Some(field)) {
@@ -147,11 +150,11 @@ impl<'a> Schemas<'a> {
                 (field.to_owned(), schema)
             };
             definition["properties"] = Value::Object(fields.map(property).collect());
-            definition["required"] = json!(always);
+            definition["required"] = json!(required);
         } else if name == format!("{META}.WatchEvent") {
-            let object = self.named(RAW, json!({"type": "object"}));
+            let object = self.define(RAW_EXTENSION, json!({"type": "object"}));
             let object = if self.dialect == Dialect::V3 { json!({"allOf": [object]}) } else { Value::Object(object) };
-            definition["properties"] = json!({"type": given, "object": object});
+            definition["properties"] = json!({"type": required_string, "object": object});
             definition["required"] = json!(["type", "object"]);
         }
         if let Some(text) = describe(name, None) {
@@ -165,23 +168,23 @@ impl<'a> Schemas<'a> {
 
     /// Adds a type that is not in the schema of the built-in kinds.
     pub(super) fn add(&mut self, name: String, definition: &Value) {
-        self.done.put(name, definition);
+        self.definitions.put(name, definition);
     }
 
-    fn want(&mut self, id: TypeId) {
+    fn enqueue(&mut self, id: TypeId) {
         if self.seen.insert(id) {
-            self.wanted.push(id);
+            self.pending.push(id);
         }
     }
 
     /// All schemas.
-    pub(super) fn finish(mut self) -> Encoded {
-        while let Some(id) = self.wanted.pop() {
+    pub(super) fn finish(mut self) -> EncodedMap {
+        while let Some(id) = self.pending.pop() {
             let name = self.schema.get(id).name.to_string();
             let definition = self.definition(id, &name);
-            self.done.put(name, &definition);
+            self.definitions.put(name, &definition);
         }
-        self.done
+        self.definitions
     }
 
     fn definition(&mut self, id: TypeId, name: &str) -> Value {
@@ -223,17 +226,17 @@ impl<'a> Schemas<'a> {
 
     fn property(&mut self, owner: &str, field: &Field) -> Value {
         let mut out = Map::new();
-        if let Some(text) = self.text(owner, field) {
+        if let Some(text) = self.description(owner, field) {
             out.insert("description".into(), json!(text));
         }
         if let Some(default) = self.default_of(owner, field) {
             out.insert("default".into(), default);
         }
-        let mut value = self.value(field.ty);
-        if (&*field.name == "items" && self.has_objects(owner)) || (owner, &*field.name) == UNMARKED_LIST {
+        let mut value = self.schema_for(field.ty);
+        if (&*field.name == "items" && self.is_object_list(owner)) || (owner, &*field.name) == LIST_WITHOUT_TYPE {
             value.remove(LIST_TYPE);
         }
-        if (owner, &*field.name) == MARKED_BYTES {
+        if (owner, &*field.name) == BYTES_WITH_LIST_TYPE {
             value.insert(LIST_TYPE.into(), json!("atomic"));
         }
         if !field.enum_values.is_empty() {
@@ -269,16 +272,17 @@ impl<'a> Schemas<'a> {
     }
 
     /// Whether this is the type of a list of objects.
-    fn has_objects(&self, name: &str) -> bool {
+    fn is_object_list(&self, name: &str) -> bool {
         name.ends_with("List") && self.kinds.contains_key(name)
     }
 
     /// A field's description, with its allowed values.
-    fn text(&self, owner: &str, field: &Field) -> Option<String> {
-        let own = describe(owner, Some(&field.name));
+    fn description(&self, owner: &str, field: &Field) -> Option<String> {
+        let declared = describe(owner, Some(&field.name));
         // Object lists have no descriptions of their own.
-        let like = if own.is_none() && self.has_objects(owner) { describe(STATUS, Some(&field.name)) } else { None };
-        let mut text = own.or(like)?;
+        let fallback =
+            if declared.is_none() && self.is_object_list(owner) { describe(STATUS, Some(&field.name)) } else { None };
+        let mut text = declared.or(fallback)?;
         if !field.enum_values.is_empty() && matches!(self.schema.shape(field.ty), Shape::String) {
             text.push_str("\n\nPossible enum values:");
             text.extend(field.enum_values.iter().map(|value| format!("\n - `\"{value}\"`")));
@@ -308,32 +312,32 @@ impl<'a> Schemas<'a> {
     }
 
     /// The schema for a use of a type: a reference if it has a definition, otherwise inline.
-    fn value(&mut self, id: TypeId) -> Map<String, Value> {
+    fn schema_for(&mut self, id: TypeId) -> Map<String, Value> {
         let ty = self.schema.get(id);
         if !ty.name.is_empty() && matches!(ty.shape, Shape::Object(_) | Shape::AnyOf(_)) {
-            self.want(id);
+            self.enqueue(id);
             return as_map(reference(self.dialect, &ty.name));
         }
         self.inline(id)
     }
 
     /// A reference to a type that is defined here, with its description.
-    fn named(&mut self, name: &str, mut definition: Value) -> Map<String, Value> {
+    fn define(&mut self, name: &str, mut definition: Value) -> Map<String, Value> {
         if let Some(text) = describe(name, None) {
             definition["description"] = text.into();
         }
-        self.done.put_once(name, &definition);
+        self.definitions.put_if_absent(name, &definition);
         as_map(reference(self.dialect, name))
     }
 
     fn inline(&mut self, id: TypeId) -> Map<String, Value> {
         let ty = self.schema.get(id);
-        let v3 = self.dialect == Dialect::V3;
+        let is_v3 = self.dialect == Dialect::V3;
         match &ty.shape {
             Shape::Any | Shape::Free => match &*ty.go {
-                "v1.FieldsV1" => self.named(&format!("{META}.FieldsV1"), json!({"type": "object"})),
-                "runtime.RawExtension" => self.named(RAW, json!({"type": "object"})),
-                "v1.JSON" => self.named(&format!("{JSON_SCHEMA}.{}", ty.go), json!({})),
+                "v1.FieldsV1" => self.define(&format!("{META}.FieldsV1"), json!({"type": "object"})),
+                "runtime.RawExtension" => self.define(RAW_EXTENSION, json!({"type": "object"})),
+                "v1.JSON" => self.define(&format!("{JSON_SCHEMA}.{}", ty.go), json!({})),
                 _ => Map::new(),
             },
             Shape::Bool => as_map(json!({"type": "boolean"})),
@@ -342,22 +346,25 @@ impl<'a> Schemas<'a> {
             Shape::Double => as_map(json!({"type": "number", "format": "double"})),
             Shape::String => as_map(json!({"type": "string"})),
             Shape::Bytes => as_map(json!({"type": "string", "format": "byte"})),
-            Shape::Time => self.named(&format!("{META}.Time"), json!({"type": "string", "format": "date-time"})),
+            Shape::Time => self.define(&format!("{META}.Time"), json!({"type": "string", "format": "date-time"})),
             Shape::MicroTime => {
-                self.named(&format!("{META}.MicroTime"), json!({"type": "string", "format": "date-time"}))
+                self.define(&format!("{META}.MicroTime"), json!({"type": "string", "format": "date-time"}))
             }
-            Shape::Duration => self.named(&format!("{META}.Duration"), json!({"type": "string"})),
+            Shape::Duration => self.define(&format!("{META}.Duration"), json!({"type": "string"})),
             Shape::Quantity => {
-                let both = json!({"oneOf": [{"type": "string"}, {"type": "number"}]});
-                self.named(QUANTITY, if v3 { both } else { json!({"type": "string"}) })
+                let one_of = json!({"oneOf": [{"type": "string"}, {"type": "number"}]});
+                self.define(QUANTITY, if is_v3 { one_of } else { json!({"type": "string"}) })
             }
             Shape::IntOrString => {
-                let both = json!({"format": "int-or-string", "oneOf": [{"type": "integer"}, {"type": "string"}]});
-                self.named(INT_OR_STRING, if v3 { both } else { json!({"type": "string", "format": "int-or-string"}) })
+                let one_of = json!({"format": "int-or-string", "oneOf": [{"type": "integer"}, {"type": "string"}]});
+                self.define(
+                    INT_OR_STRING,
+                    if is_v3 { one_of } else { json!({"type": "string", "format": "int-or-string"}) },
+                )
             }
             Shape::List { of, kind } => {
                 let mut out = as_map(json!({"type": "array"}));
-                out.insert("items".into(), Value::Object(self.value(*of)));
+                out.insert("items".into(), Value::Object(self.schema_for(*of)));
                 match kind {
                     ListKind::Atomic => _ = out.insert(LIST_TYPE.into(), json!("atomic")),
                     ListKind::Set => _ = out.insert(LIST_TYPE.into(), json!("set")),
@@ -370,7 +377,7 @@ impl<'a> Schemas<'a> {
             }
             Shape::Map { of, atomic } => {
                 let mut out = as_map(json!({"type": "object"}));
-                let mut values = self.value(*of);
+                let mut values = self.schema_for(*of);
                 values.remove(LIST_TYPE);
                 out.insert("additionalProperties".into(), Value::Object(values));
                 if *atomic {
@@ -381,7 +388,7 @@ impl<'a> Schemas<'a> {
             // The variants differ by JSON type. No OpenAPI keyword expresses that without validating more than upstream
             // does.
             Shape::AnyOf(_) if ty.go.starts_with("v1.JSONSchemaProps") => {
-                self.named(&format!("{JSON_SCHEMA}.{}", ty.go), json!({}))
+                self.define(&format!("{JSON_SCHEMA}.{}", ty.go), json!({}))
             }
             Shape::AnyOf(_) => Map::new(),
             Shape::Object(_) => as_map(json!({"type": "object"})),
@@ -393,7 +400,7 @@ impl<'a> Schemas<'a> {
 fn union(object: &Object, discriminator: &str) -> Value {
     let others = object.fields.iter().filter(|field| *field.name != *discriminator);
     let others: Map<String, Value> =
-        others.map(|field| (field.name.to_string(), Value::from(names::capital(&field.name)))).collect();
+        others.map(|field| (field.name.to_string(), Value::from(names::capitalize(&field.name)))).collect();
     let mut union = json!({"fields-to-discriminateBy": others});
     if !discriminator.is_empty() {
         union["discriminator"] = discriminator.into();
@@ -402,10 +409,10 @@ fn union(object: &Object, discriminator: &str) -> Value {
 }
 
 /// The names under which the types of a kind and of its lists are published.
-pub(super) fn names_of(kind: &Kind) -> (String, String) {
-    let own = kind.schema.get(kind.ty).name.to_string();
-    let list = format!("{}{}", own.strip_suffix(&kind.kind).unwrap_or(&own), kind.list_kind);
-    (own, list)
+pub(super) fn type_names(kind: &Kind) -> (String, String) {
+    let object = kind.schema.get(kind.ty).name.to_string();
+    let list = format!("{}{}", object.strip_suffix(&kind.kind).unwrap_or(&object), kind.list_kind);
+    (object, list)
 }
 
 fn as_map(value: Value) -> Map<String, Value> {

@@ -6,8 +6,8 @@ use serde_json::{Map, Value, json};
 use trireme_machinery::codec::deep;
 
 use super::compressed::CompressedDocument;
-use super::converted;
-use super::encoded::Encoded;
+use super::encoded::EncodedMap;
+use super::v2_to_v3;
 
 /// The part of an aggregated API server's document that covers one group version.
 #[derive(Debug)]
@@ -25,14 +25,14 @@ impl Specification {
             _ => Map::new(),
         };
         let (mut paths, mut definitions, parameters) = (part("paths"), part("definitions"), part("parameters"));
-        paths.retain(|known, _| known.starts_with(path));
-        paths.values_mut().for_each(|path| inline(path, &parameters));
-        let mut wanted = Vec::new();
-        paths.values().for_each(|path| references(path, &mut wanted));
+        paths.retain(|key, _| key.starts_with(path));
+        paths.values_mut().for_each(|path| inline_parameters(path, &parameters));
+        let mut pending = Vec::new();
+        paths.values().for_each(|path| collect_references(path, &mut pending));
         let mut needed = Map::new();
-        while let Some(name) = wanted.pop() {
+        while let Some(name) = pending.pop() {
             if let Some(definition) = definitions.remove(&name) {
-                references(&definition, &mut wanted);
+                collect_references(&definition, &mut pending);
                 needed.insert(name, definition);
             }
         }
@@ -41,29 +41,29 @@ impl Specification {
     }
 
     /// Converts it to an `/openapi/v3` document.
-    pub(super) fn converted(&self) -> CompressedDocument {
+    pub(super) fn to_v3(&self) -> CompressedDocument {
         let document = self.document();
         let part = |key: &str| document[key].as_object().cloned().unwrap_or_default();
-        CompressedDocument::json(&converted::document(&document["info"], &part("definitions"), &part("paths")))
+        CompressedDocument::json(&v2_to_v3::document(&document["info"], &part("definitions"), &part("paths")))
     }
 
     /// An encoded document always decodes.
     fn document(&self) -> Value {
-        deep::from_slice(&self.compressed.bytes()).unwrap_or_default()
+        deep::from_slice(&self.compressed.to_vec()).unwrap_or_default()
     }
 
     /// Whether both have the same contents.
-    pub(crate) fn is(&self, other: &Self) -> bool {
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.compressed.hash == other.compressed.hash
     }
 
-    /// Its definitions and paths. Definitions whose names are already `taken` are omitted in favor of the existing
+    /// Its definitions and paths. Definitions whose names are in `used_names` are omitted in favor of the existing
     /// ones.
-    pub(super) fn parts(&self, taken: &mut BTreeSet<Box<str>>) -> (Encoded, Encoded) {
+    pub(super) fn parts(&self, used_names: &mut BTreeSet<Box<str>>) -> (EncodedMap, EncodedMap) {
         let document = self.document();
-        let mut parts = (Encoded::default(), Encoded::default());
+        let mut parts = (EncodedMap::default(), EncodedMap::default());
         for (name, definition) in document["definitions"].as_object().into_iter().flatten() {
-            if taken.insert(name.as_str().into()) {
+            if used_names.insert(name.as_str().into()) {
                 parts.0.put(name.clone(), definition);
             }
         }
@@ -75,21 +75,22 @@ impl Specification {
 }
 
 /// Replaces parameter references with the parameters.
-fn inline(value: &mut Value, parameters: &Map<String, Value>) {
-    let named = value["$ref"].as_str().and_then(|reference| parameters.get(reference.strip_prefix("#/parameters/")?));
-    if let Some(parameter) = named {
+fn inline_parameters(value: &mut Value, parameters: &Map<String, Value>) {
+    let referenced =
+        value["$ref"].as_str().and_then(|reference| parameters.get(reference.strip_prefix("#/parameters/")?));
+    if let Some(parameter) = referenced {
         *value = parameter.clone();
         return;
     }
     match value {
-        Value::Object(map) => map.values_mut().for_each(|value| inline(value, parameters)),
-        Value::Array(items) => items.iter_mut().for_each(|value| inline(value, parameters)),
+        Value::Object(map) => map.values_mut().for_each(|value| inline_parameters(value, parameters)),
+        Value::Array(items) => items.iter_mut().for_each(|value| inline_parameters(value, parameters)),
         _ => {}
     }
 }
 
 /// Collects the names of the definitions that a value references.
-fn references(value: &Value, found: &mut Vec<String>) {
+fn collect_references(value: &Value, found: &mut Vec<String>) {
     match value {
         Value::Object(map) => {
             if let Some(Value::String(reference)) = map.get("$ref")
@@ -97,9 +98,9 @@ fn references(value: &Value, found: &mut Vec<String>) {
             {
                 found.push(name.to_owned());
             }
-            map.values().for_each(|value| references(value, found));
+            map.values().for_each(|value| collect_references(value, found));
         }
-        Value::Array(items) => items.iter().for_each(|value| references(value, found)),
+        Value::Array(items) => items.iter().for_each(|value| collect_references(value, found)),
         _ => {}
     }
 }
@@ -120,10 +121,10 @@ mod tests {
         });
         let specification = Specification::new(document, "/apis/w/v1/");
         let (definitions, paths) = specification.parts(&mut BTreeSet::from(["Meta".into()]));
-        assert_eq!(definitions.names().collect::<Vec<_>>(), ["Flunder", "Options"]);
-        paths.each(|path, operations| {
+        assert_eq!(definitions.keys().collect::<Vec<_>>(), ["Flunder", "Options"]);
+        paths.for_each(|path, operations| {
             assert_eq!((path, &operations["get"]["parameters"][0]), ("/apis/w/v1/flunders", &body));
         });
-        assert_eq!(paths.names().count(), 1);
+        assert_eq!(paths.keys().count(), 1);
     }
 }

@@ -8,7 +8,7 @@ fn golden(name: &str) -> Value {
 }
 
 fn api() -> OpenApi {
-    let (cache, _) = crate::cache::testing::started();
+    let (cache, _) = crate::cache::testing::empty_cache();
     OpenApi::new(CacheReader { cache, root: "/registry".into() }, Arc::default()).unwrap()
 }
 
@@ -17,14 +17,14 @@ fn v3(group: &str, version: &str) -> Value {
 }
 
 /// Drops the descriptions, which are upstream's text.
-fn facts(value: &Value) -> Value {
+fn without_descriptions(value: &Value) -> Value {
     match value {
         Value::Object(map) => map
             .iter()
             .filter(|(key, value)| !(key.as_str() == "description" && value.is_string()))
-            .map(|(key, value)| (key.clone(), facts(value)))
+            .map(|(key, value)| (key.clone(), without_descriptions(value)))
             .collect(),
-        Value::Array(items) => items.iter().map(facts).collect(),
+        Value::Array(items) => items.iter().map(without_descriptions).collect(),
         other => other.clone(),
     }
 }
@@ -37,7 +37,7 @@ fn schemas_match_upstream() {
         let want = golden(&format!("openapi.v3/{}.json", key.replace('/', ".")));
         let (want, got) = (&want["components"]["schemas"], &v3(&group, &version)["components"]["schemas"]);
         for (name, schema) in want.as_object().unwrap() {
-            assert_eq!(facts(&got[name]), facts(schema), "{key}: {name}");
+            assert_eq!(without_descriptions(&got[name]), without_descriptions(schema), "{key}: {name}");
         }
         assert_eq!(got.as_object().unwrap().len(), want.as_object().unwrap().len(), "{key}");
     }
@@ -72,7 +72,7 @@ fn paths_match_upstream() {
         let want = golden(&format!("openapi.v3/{}.json", key.replace('/', ".")));
         let (want, got) = (&want["paths"], &v3(&group, &version)["paths"]);
         for (path, operations) in want.as_object().unwrap() {
-            assert_eq!(facts(&got[path]), facts(operations), "{path}");
+            assert_eq!(without_descriptions(&got[path]), without_descriptions(operations), "{path}");
         }
         assert_eq!(got.as_object().unwrap().len(), want.as_object().unwrap().len(), "{key}");
     }
@@ -84,21 +84,21 @@ fn non_resource_documents_match_upstream() {
     for root in roots::all(Registry::builtin()) {
         let name = format!("openapi.v3/{}.json", root.key.replace('/', "."));
         let want = golden(&name);
-        let got: Value = serde_json::from_slice(&serde_json::to_vec(&v3::other_document(root)).unwrap()).unwrap();
+        let got: Value = serde_json::from_slice(&serde_json::to_vec(&v3::root_document(root)).unwrap()).unwrap();
         assert_eq!(got, want, "{name}");
     }
 }
 
 #[test]
-fn the_index_names_every_document() {
-    let index: Value = serde_json::from_slice(&api().make_index().value.body).unwrap();
+fn index_lists_every_document() {
+    let index: Value = serde_json::from_slice(&api().build_v3().value.body).unwrap();
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().unwrap();
     assert!(url.starts_with("/openapi/v3/apis/apps/v1?hash="), "{url}");
     assert!(index["paths"]["api/v1"].is_object());
 }
 
 #[test]
-fn operations_have_what_kubectl_needs() {
+fn operations_have_fields_used_by_kubectl() {
     let got = v3("apps", "v1");
     let patch = &got["paths"]["/apis/apps/v1/namespaces/{namespace}/deployments/{name}"]["patch"];
     assert_eq!(patch["operationId"], "patchAppsV1NamespacedDeployment");
@@ -110,8 +110,8 @@ fn operations_have_what_kubectl_needs() {
 #[test]
 #[ignore = "needs TRIREME_GOLDEN"]
 fn swagger_matches_upstream() {
-    let whole = api().make_whole(Form::Json);
-    let got: Value = serde_json::from_slice(&whole.value.compressed.bytes()).unwrap();
+    let v2 = api().build_v2(Format::Json);
+    let got: Value = serde_json::from_slice(&v2.value.compressed.to_vec()).unwrap();
     let mut want = golden("openapi.v2.json");
     // Kubernetes also lists these as kinds of versions that it does not serve.
     let served = group_versions(Registry::builtin());
@@ -125,18 +125,24 @@ fn swagger_matches_upstream() {
     assert_eq!((&got["swagger"], &got["info"]), (&want["swagger"], &want["info"]));
     for part in ["definitions", "paths"] {
         for (name, entry) in want[part].as_object().unwrap() {
-            assert_eq!(facts(&got[part][name]), facts(&in_place(entry, &want["parameters"])), "{name}");
+            assert_eq!(
+                without_descriptions(&got[part][name]),
+                without_descriptions(&inline_parameters(entry, &want["parameters"])),
+                "{name}"
+            );
         }
         assert_eq!(got[part].as_object().unwrap().len(), want[part].as_object().unwrap().len(), "{part}");
     }
 }
 
 /// Inlines the shared parameters that Kubernetes defines once.
-fn in_place(value: &Value, shared: &Value) -> Value {
+fn inline_parameters(value: &Value, shared: &Value) -> Value {
     match (value, value["$ref"].as_str().and_then(|target| target.strip_prefix("#/parameters/"))) {
         (_, Some(name)) => shared[name].clone(),
-        (Value::Object(map), _) => map.iter().map(|(key, value)| (key.clone(), in_place(value, shared))).collect(),
-        (Value::Array(items), _) => items.iter().map(|item| in_place(item, shared)).collect(),
+        (Value::Object(map), _) => {
+            map.iter().map(|(key, value)| (key.clone(), inline_parameters(value, shared))).collect()
+        }
+        (Value::Array(items), _) => items.iter().map(|item| inline_parameters(item, shared)).collect(),
         (other, _) => other.clone(),
     }
 }

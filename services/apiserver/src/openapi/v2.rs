@@ -10,23 +10,23 @@ use trireme_kinds::Registry;
 use trireme_machinery::gvk::GroupVersionResource;
 
 use super::compressed::{CompressedDocument, Part};
-use super::encoded::Encoded;
-use super::latest::{Custom, Moment, Sources};
+use super::encoded::EncodedMap;
+use super::memoize::{CustomResource, Snapshot, Sources};
 use super::schemas::{Dialect, Schemas};
 use super::{INFO, JSON, PROTOBUF, bearer_token, custom, group_versions, paths, protobuf, roots};
 
 /// The document's encoding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Form {
+pub(super) enum Format {
     Json,
     Protobuf,
 }
 
 /// The document.
-pub(super) struct Whole {
+pub(super) struct V2Document {
     pub(super) compressed: CompressedDocument,
     builtin: Arc<Builtin>,
-    customs: BTreeMap<(GroupVersionResource, i64), Parts>,
+    custom_resources: BTreeMap<(GroupVersionResource, i64), Parts>,
 }
 
 /// The definitions and the paths. In protobuf the first part holds both.
@@ -39,47 +39,47 @@ struct Builtin {
     names: BTreeSet<Box<str>>,
 }
 
-// === impl Whole ===
+// === impl V2Document ===
 
-impl Whole {
+impl V2Document {
     /// Builds the current document, reusing unchanged parts of the previous one.
-    pub(super) fn new(form: Form, before: Option<&Self>, now: &Moment, sources: &Sources) -> Self {
-        let builtin = before.map_or_else(|| Arc::new(Builtin::new(form)), |before| before.builtin.clone());
-        let mut customs = BTreeMap::new();
-        for custom in sources.customs(&now.kinds) {
+    pub(super) fn new(format: Format, previous: Option<&Self>, snapshot: &Snapshot, sources: &Sources) -> Self {
+        let builtin = previous.map_or_else(|| Arc::new(Builtin::new(format)), |previous| previous.builtin.clone());
+        let mut custom_resources = BTreeMap::new();
+        for custom in sources.custom_resources(&snapshot.kinds) {
             let id = custom.id();
-            let known = before.and_then(|before| before.customs.get(&id)).cloned();
-            customs.insert(id, known.unwrap_or_else(|| form.custom(&custom)));
+            let cached = previous.and_then(|previous| previous.custom_resources.get(&id)).cloned();
+            custom_resources.insert(id, cached.unwrap_or_else(|| format.custom(&custom)));
         }
-        let mut others: Vec<Parts> = customs.values().cloned().collect();
-        let mut taken = None;
-        for specification in now.remotes.specifications() {
-            let (definitions, paths) = specification.parts(taken.get_or_insert_with(|| builtin.names.clone()));
-            others.push(form.more(&definitions, &paths));
+        let mut others: Vec<Parts> = custom_resources.values().cloned().collect();
+        let mut used_names = None;
+        for specification in snapshot.remotes.specifications() {
+            let (definitions, paths) = specification.parts(used_names.get_or_insert_with(|| builtin.names.clone()));
+            others.push(format.encode_additions(&definitions, &paths));
         }
         let all: Vec<&Parts> = [&builtin.parts].into_iter().chain(&others).collect();
         let mut parts: Vec<Arc<Part>> =
             [0, 1].iter().flat_map(|at| all.iter().map(move |parts| parts[*at].clone())).collect();
-        let content_type = match form {
-            Form::Json => {
-                parts.push(Part::text(b"}}"));
+        let content_type = match format {
+            Format::Json => {
+                parts.push(Part::from_bytes(b"}}"));
                 JSON
             }
-            Form::Protobuf => PROTOBUF,
+            Format::Protobuf => PROTOBUF,
         };
-        Self { compressed: CompressedDocument::of(content_type, &parts), builtin, customs }
+        Self { compressed: CompressedDocument::from_parts(content_type, &parts), builtin, custom_resources }
     }
 }
 
 // === impl Builtin ===
 
 impl Builtin {
-    fn new(form: Form) -> Self {
+    fn new(format: Format) -> Self {
         let kinds = Registry::builtin();
         let mut schemas = Schemas::new(kinds, Dialect::V2);
         let sorted: BTreeSet<_> = group_versions(kinds).into_iter().collect();
-        sorted.iter().for_each(|(group, version)| schemas.share(group, version));
-        let mut paths = Encoded::default();
+        sorted.iter().for_each(|(group, version)| schemas.add_shared_kinds(group, version));
+        let mut paths = EncodedMap::default();
         for root in roots::all(kinds) {
             root.add(&mut schemas, &mut paths);
         }
@@ -90,45 +90,51 @@ impl Builtin {
         let head = json!({
             "info": INFO, "security": [{"BearerToken": []}], "securityDefinitions": bearer_token(), "swagger": "2.0",
         });
-        let parts = match form {
-            Form::Json => {
+        let parts = match format {
+            Format::Json => {
                 let head = head.to_string();
-                let open = head.strip_suffix('}').unwrap_or(&head);
-                let first = Part::written(|out| {
-                    write!(out, "{open},\"definitions\":{{")?;
-                    definitions.entries(true, out)
+                let unterminated = head.strip_suffix('}').unwrap_or(&head);
+                let first = Part::from_writer(|out| {
+                    write!(out, "{unterminated},\"definitions\":{{")?;
+                    definitions.write_entries(true, out)
                 });
-                let second = Part::written(|out| {
+                let second = Part::from_writer(|out| {
                     out.write_all(b"},\"paths\":{")?;
-                    paths.entries(true, out)
+                    paths.write_entries(true, out)
                 });
                 [first, second]
             }
-            Form::Protobuf => [Part::text(&protobuf::document(&head, &definitions, &paths)), Part::text(b"")],
+            Format::Protobuf => {
+                [Part::from_bytes(&protobuf::document(&head, &definitions, &paths)), Part::from_bytes(b"")]
+            }
         };
-        Self { parts, names: definitions.names().map(Into::into).collect() }
+        Self { parts, names: definitions.keys().map(Into::into).collect() }
     }
 }
 
-// === impl Form ===
+// === impl Format ===
 
-impl Form {
-    fn custom(self, custom: &Custom) -> Parts {
+impl Format {
+    fn custom(self, custom: &CustomResource) -> Parts {
         // The types common to all kinds are already among the built-in ones.
         let mut schemas = Schemas::new(Registry::builtin(), Dialect::V2);
-        let (mut definitions, mut paths) = (Encoded::default(), Encoded::default());
+        let (mut definitions, mut paths) = (EncodedMap::default(), EncodedMap::default());
         for (name, definition) in custom::types(&custom.kind, &custom.version(), &mut schemas) {
             definitions.put(name, &definition);
         }
         paths::add_custom(&custom.kind, &mut schemas, &mut paths);
-        self.more(&definitions, &paths)
+        self.encode_additions(&definitions, &paths)
     }
 
     /// Encodes definitions and paths to append to the existing ones.
-    fn more(self, definitions: &Encoded, paths: &Encoded) -> Parts {
+    fn encode_additions(self, definitions: &EncodedMap, paths: &EncodedMap) -> Parts {
         match self {
-            Self::Json => [definitions, paths].map(|entries| Part::written(|out| entries.entries(false, out))),
-            Self::Protobuf => [Part::text(&protobuf::more(definitions, paths)), Part::text(b"")],
+            Self::Json => {
+                [definitions, paths].map(|entries| Part::from_writer(|out| entries.write_entries(false, out)))
+            }
+            Self::Protobuf => {
+                [Part::from_bytes(&protobuf::encode_additions(definitions, paths)), Part::from_bytes(b"")]
+            }
         }
     }
 }

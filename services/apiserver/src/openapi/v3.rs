@@ -10,11 +10,13 @@ use trireme_kinds::Registry;
 use trireme_machinery::gvk::GroupVersionResource;
 
 use super::compressed::CompressedDocument;
-use super::encoded::Encoded;
-use super::latest::{Custom, Moment, Sources};
+use super::encoded::EncodedMap;
+use super::memoize::{CustomResource, Snapshot, Sources};
 use super::roots::{self, Root};
 use super::schemas::{Dialect, Schemas};
-use super::{CUSTOM_INFO, INFO, Info, PREFIX, Specification, bearer_token, custom, group_versions, hash, names, paths};
+use super::{
+    CUSTOM_INFO, INFO, Info, Specification, V3_PREFIX, bearer_token, custom, group_versions, hash, names, paths,
+};
 
 /// All documents.
 pub(super) struct Index {
@@ -25,26 +27,26 @@ pub(super) struct Index {
 
 struct Document {
     /// The custom resources in it.
-    of: Vec<(GroupVersionResource, i64)>,
+    custom_ids: Vec<(GroupVersionResource, i64)>,
     /// The aggregated API server's document, if this one was converted from it.
-    from: Option<Arc<Specification>>,
+    source: Option<Arc<Specification>>,
     compressed: CompressedDocument,
 }
 
 /// The fields are in encoding order.
 #[derive(Serialize)]
-struct Written {
+struct V3Document {
     components: Components,
     info: Value,
     openapi: &'static str,
-    paths: Encoded,
+    paths: EncodedMap,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Components {
-    #[serde(skip_serializing_if = "Encoded::is_empty")]
-    schemas: Encoded,
+    #[serde(skip_serializing_if = "EncodedMap::is_empty")]
+    schemas: EncodedMap,
     security_schemes: Value,
 }
 
@@ -52,55 +54,55 @@ struct Components {
 
 impl Index {
     /// Builds the current documents, reusing unchanged ones.
-    pub(super) fn new(before: Option<&Self>, now: &Moment, sources: &Sources) -> Self {
-        let customs = sources.customs(&now.kinds);
-        let (mut listed, mut documents) = (Map::new(), BTreeMap::new());
-        for (group, version) in group_versions(&now.kinds) {
+    pub(super) fn new(previous: Option<&Self>, snapshot: &Snapshot, sources: &Sources) -> Self {
+        let custom_resources = sources.custom_resources(&snapshot.kinds);
+        let (mut urls, mut documents) = (Map::new(), BTreeMap::new());
+        for (group, version) in group_versions(&snapshot.kinds) {
             let key = names::document_key(&group, &version);
-            let own = |custom: &&Custom| custom.kind.group == group && custom.kind.version == version;
-            let customs: Vec<&Custom> = customs.iter().filter(own).collect();
-            let of: Vec<_> = customs.iter().map(|custom| custom.id()).collect();
-            let is_same = |known: &&Arc<Document>| known.from.is_none() && known.of == of;
-            let known = before.and_then(|before| before.documents.get(&key)).filter(is_same);
-            let document = known.cloned().unwrap_or_else(|| {
-                let compressed = CompressedDocument::json(&document(&group, &version, &customs));
-                Arc::new(Document { of, from: None, compressed })
+            let in_version = |custom: &&CustomResource| custom.kind.group == group && custom.kind.version == version;
+            let custom_resources: Vec<&CustomResource> = custom_resources.iter().filter(in_version).collect();
+            let custom_ids: Vec<_> = custom_resources.iter().map(|custom| custom.id()).collect();
+            let is_same = |cached: &&Arc<Document>| cached.source.is_none() && cached.custom_ids == custom_ids;
+            let cached = previous.and_then(|previous| previous.documents.get(&key)).filter(is_same);
+            let document = cached.cloned().unwrap_or_else(|| {
+                let compressed = CompressedDocument::json(&document(&group, &version, &custom_resources));
+                Arc::new(Document { custom_ids, source: None, compressed })
             });
-            listed.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
+            urls.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
             documents.insert(key, document);
         }
         for root in roots::all(Registry::builtin()) {
             let key = root.key.clone();
-            let known = before.and_then(|before| before.documents.get(&key)).cloned();
-            let document = known.unwrap_or_else(|| {
+            let cached = previous.and_then(|previous| previous.documents.get(&key)).cloned();
+            let document = cached.unwrap_or_else(|| {
                 Arc::new(Document {
-                    of: Vec::new(),
-                    from: None,
-                    compressed: CompressedDocument::json(&other_document(root)),
+                    custom_ids: Vec::new(),
+                    source: None,
+                    compressed: CompressedDocument::json(&root_document(root)),
                 })
             });
-            listed.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
+            urls.insert(key.clone(), json!({"serverRelativeURL": document.url(&key)}));
             documents.insert(key, document);
         }
-        for remote in now.remotes.iter() {
+        for remote in snapshot.remotes.iter() {
             let key = names::document_key(&remote.group, &remote.version);
-            let url = match (&remote.document, &remote.specification) {
+            let url = match (&remote.openapi_v3_url, &remote.specification) {
                 (Some(url), _) => url.clone(),
                 (None, Some(specification)) => {
-                    let is_same = |known: &&Arc<Document>| {
-                        known.from.as_ref().is_some_and(|from| Arc::ptr_eq(from, specification))
+                    let is_same = |cached: &&Arc<Document>| {
+                        cached.source.as_ref().is_some_and(|source| Arc::ptr_eq(source, specification))
                     };
-                    let known = before.and_then(|before| before.documents.get(&key)).filter(is_same);
-                    let document = known.cloned().unwrap_or_else(|| Arc::new(Document::converted(specification)));
+                    let cached = previous.and_then(|previous| previous.documents.get(&key)).filter(is_same);
+                    let document = cached.cloned().unwrap_or_else(|| Arc::new(Document::from_v2(specification)));
                     let url = document.url(&key);
                     documents.insert(key.clone(), document);
                     url
                 }
                 (None, None) => continue,
             };
-            listed.insert(key, json!({"serverRelativeURL": url}));
+            urls.insert(key, json!({"serverRelativeURL": url}));
         }
-        let body = Bytes::from(json!({ "paths": listed }).to_string());
+        let body = Bytes::from(json!({ "paths": urls }).to_string());
         let etag = format!("\"{}\"", hash(&body));
         Self { body, etag, documents }
     }
@@ -115,45 +117,45 @@ impl Index {
 
 impl Document {
     /// The document for a server that has no v3 document of its own.
-    fn converted(specification: &Arc<Specification>) -> Self {
-        Self { of: Vec::new(), from: Some(specification.clone()), compressed: specification.converted() }
+    fn from_v2(specification: &Arc<Specification>) -> Self {
+        Self { custom_ids: Vec::new(), source: Some(specification.clone()), compressed: specification.to_v3() }
     }
 
     fn url(&self, key: &str) -> String {
-        format!("{PREFIX}/{key}?hash={}", self.compressed.hash)
+        format!("{V3_PREFIX}/{key}?hash={}", self.compressed.hash)
     }
 }
 
 /// The document of one group and version.
-pub(super) fn document(group: &str, version: &str, customs: &[&Custom]) -> impl Serialize + use<> {
+pub(super) fn document(group: &str, version: &str, custom_resources: &[&CustomResource]) -> impl Serialize + use<> {
     let kinds = Registry::builtin();
     let mut schemas = Schemas::new(kinds, Dialect::V3);
-    let mut paths = Encoded::default();
-    let own = kinds.iter().any(|kind| kind.group == group && kind.version == version);
-    if own {
-        schemas.share(group, version);
+    let mut paths = EncodedMap::default();
+    let is_builtin = kinds.iter().any(|kind| kind.group == group && kind.version == version);
+    if is_builtin {
+        schemas.add_shared_kinds(group, version);
         paths::add(kinds, group, version, &mut schemas, &mut paths);
     }
-    for Custom { kind, .. } in customs {
+    for CustomResource { kind, .. } in custom_resources {
         paths::add_custom(kind, &mut schemas, &mut paths);
     }
-    for custom in customs {
+    for custom in custom_resources {
         for (name, definition) in custom::types(&custom.kind, &custom.version(), &mut schemas) {
             schemas.add(name, &definition);
         }
     }
-    written(schemas, paths, if own { INFO } else { CUSTOM_INFO })
+    assemble(schemas, paths, if is_builtin { INFO } else { CUSTOM_INFO })
 }
 
 /// The document of a non-resource path.
-pub(super) fn other_document(root: Root) -> impl Serialize + use<> {
+pub(super) fn root_document(root: Root) -> impl Serialize + use<> {
     let mut schemas = Schemas::new(Registry::builtin(), Dialect::V3);
-    let mut paths = Encoded::default();
+    let mut paths = EncodedMap::default();
     root.add(&mut schemas, &mut paths);
-    written(schemas, paths, INFO)
+    assemble(schemas, paths, INFO)
 }
 
-fn written(schemas: Schemas<'_>, paths: Encoded, info: Info) -> Written {
+fn assemble(schemas: Schemas<'_>, paths: EncodedMap, info: Info) -> V3Document {
     let components = Components { schemas: schemas.finish(), security_schemes: bearer_token() };
-    Written { openapi: "3.0.0", info: json!(info), paths, components }
+    V3Document { openapi: "3.0.0", info: json!(info), paths, components }
 }

@@ -41,7 +41,7 @@ pub(crate) struct Endpoint<'a> {
     /// Port.
     pub(crate) port: u16,
     /// Whether the address comes from an API object, and so must not be a loopback or link-local address.
-    pub(crate) foreign: bool,
+    pub(crate) untrusted: bool,
     /// The connection timeout.
     pub(crate) connect_timeout: Duration,
     /// The server name to verify and the TLS configuration; `None` for plaintext.
@@ -64,13 +64,13 @@ impl Endpoint<'_> {
         body: Body,
     ) -> Result<Response<Incoming>, Status> {
         let Self { host, port, .. } = self;
-        let failed = |what: &str, reason: &dyn std::fmt::Display| {
-            Status::internal(format!("error dialing backend: {what} {host}:{port}: {reason}"))
+        let failed = |operation: &str, reason: &dyn std::fmt::Display| {
+            Status::internal(format!("error dialing backend: {operation} {host}:{port}: {reason}"))
         };
         let dial = async || -> std::io::Result<Option<TcpStream>> {
             // Dial the addresses that were checked, since a name may resolve differently the next time.
             let addresses: Vec<_> = tokio::net::lookup_host((*host, *port)).await?.collect();
-            if self.foreign && !addresses.iter().all(|address| is_global_unicast(address.ip())) {
+            if self.untrusted && !addresses.iter().all(|address| is_global_unicast(address.ip())) {
                 return Ok(None);
             }
             TcpStream::connect(&*addresses).await.map(Some)
@@ -89,18 +89,18 @@ impl Endpoint<'_> {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
-        let named = authority(host, *port).parse().map_err(|reason| failed("host", &reason))?;
-        request.headers_mut().entry(http::header::HOST).or_insert(named);
+        let host_header = authority(host, *port).parse().map_err(|reason| failed("host", &reason))?;
+        request.headers_mut().entry(http::header::HOST).or_insert(host_header);
         let Some((name, config)) = &self.tls else {
-            return exchange(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason));
+            return send_request(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason));
         };
         let name = ServerName::try_from((*name).to_owned()).map_err(|reason| failed("tls", &reason))?;
         let handshake = TlsConnector::from(config.clone()).connect(name, stream);
         let stream = match timeout(self.connect_timeout, handshake).await {
-            Ok(done) => done.map_err(|reason| failed("tls", &reason))?,
+            Ok(result) => result.map_err(|reason| failed("tls", &reason))?,
             Err(_) => return Err(failed("tls", &"i/o timeout")),
         };
-        exchange(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason))
+        send_request(TokioIo::new(stream), request).await.map_err(|reason| failed("http", &reason))
     }
 }
 
@@ -114,7 +114,7 @@ pub(crate) fn is_global_unicast(address: IpAddr) -> bool {
     }
 }
 
-async fn exchange<S>(stream: S, request: Request<Body>) -> Result<Response<Incoming>, hyper::Error>
+async fn send_request<S>(stream: S, request: Request<Body>) -> Result<Response<Incoming>, hyper::Error>
 where
     S: hyper::rt::Read + hyper::rt::Write + Unpin + Send + 'static,
 {

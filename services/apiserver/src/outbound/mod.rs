@@ -1,4 +1,5 @@
-//! Outbound requests: Service resolution, trust roots and connections. Webhooks use pooled connections instead of [`dial`].
+//! Outbound requests: Service resolution, trust roots and connections. Webhooks use pooled connections instead of
+//! [`dial`].
 
 pub(crate) mod dial;
 pub(crate) mod service;

@@ -13,7 +13,7 @@ use trireme_machinery::tree;
 use crate::contract::{Reader, Stored};
 
 /// The default port of a reference.
-const HTTPS: u16 = 443;
+const DEFAULT_PORT: u16 = 443;
 
 /// A port of a Service, as webhooks and APIServices name it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -40,9 +40,9 @@ pub(crate) struct Routing {
 impl ServiceReference {
     /// Parses the `service` field of a webhook's or APIService's configuration. Returns `None` if it names no Service.
     #[must_use]
-    pub(crate) fn read(service: &Value) -> Option<Self> {
+    pub(crate) fn from_value(service: &Value) -> Option<Self> {
         let text = |key: &str| tree::text(service, &[key]).to_owned();
-        let port = service["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(HTTPS);
+        let port = service["port"].as_u64().and_then(|port| u16::try_from(port).ok()).unwrap_or(DEFAULT_PORT);
         service.is_object().then(|| Self { namespace: text("namespace"), name: text("name"), port })
     }
 
@@ -57,11 +57,11 @@ impl ServiceReference {
     pub(crate) fn routing(&self, reader: &dyn Reader) -> Routing {
         let kind = Registry::builtin().by_resource("", "v1", "services");
         let service = kind.and_then(|kind| reader.get(&kind, &self.namespace, &self.name));
-        Routing { service, slices: reader.slices(&self.namespace, &self.name) }
+        Routing { service, slices: reader.endpoint_slices(&self.namespace, &self.name) }
     }
 
     /// Returns the host and port of any ready endpoint, of the Service's first family if it has two.
-    pub(crate) fn locate(&self, reader: &dyn Reader) -> Result<(String, u16), Status> {
+    pub(crate) fn resolve(&self, reader: &dyn Reader) -> Result<(String, u16), Status> {
         let (routing, name, port) = (self.routing(reader), quote(&self.name), self.port);
         let Some(service) = routing.service else {
             return Err(Status::not_found(&GroupResource::new("", "service"), &self.name));
@@ -71,14 +71,15 @@ impl ServiceReference {
         if spec["type"] == "ExternalName" {
             return Ok((tree::text(spec, &["externalName"]).to_owned(), port));
         }
-        let Some(known) = tree::list(spec, &["ports"]).iter().find(|known| known["port"] == port) else {
+        let Some(service_port) = tree::list(spec, &["ports"]).iter().find(|service_port| service_port["port"] == port)
+        else {
             return Err(Status::service_unavailable(format!("no service port {port} found for service {name}")));
         };
         let mut found: Vec<(bool, String, u16)> = Vec::new();
         for slice in &routing.slices {
             let slice = slice.value();
             let other_family = slice["addressType"] != spec["ipFamilies"][0];
-            for (endpoint, port) in ready(&slice, tree::text(known, &["name"])) {
+            for (endpoint, port) in ready_endpoints(&slice, tree::text(service_port, &["name"])) {
                 found.extend(endpoint["addresses"][0].as_str().map(|address| (other_family, address.to_owned(), port)));
             }
         }
@@ -91,7 +92,7 @@ impl ServiceReference {
 }
 
 /// The ready endpoints of an EndpointSlice, each with the number of the named port.
-pub(crate) fn ready<'a>(slice: &'a Value, port_name: &str) -> impl Iterator<Item = (&'a Value, u16)> {
+pub(crate) fn ready_endpoints<'a>(slice: &'a Value, port_name: &str) -> impl Iterator<Item = (&'a Value, u16)> {
     let port = tree::list(slice, &["ports"]).iter().find(|port| tree::text(port, &["name"]) == port_name);
     let port = port.and_then(|port| u16::try_from(port["port"].as_u64()?).ok());
     let ready = tree::list(slice, &["endpoints"]).iter().filter(|endpoint| endpoint["conditions"]["ready"] != false);
@@ -109,10 +110,10 @@ mod tests {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": name, "namespace": "a"}, "spec": spec})
     }
 
-    fn slice(of: &str, family: &str, endpoints: Value) -> Value {
-        let name = format!("{of}-{}", family.to_lowercase());
+    fn slice(service_name: &str, family: &str, endpoints: Value) -> Value {
+        let name = format!("{service_name}-{}", family.to_lowercase());
         json!({"apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": family,
-            "metadata": {"name": name, "namespace": "a", "labels": {"kubernetes.io/service-name": of}},
+            "metadata": {"name": name, "namespace": "a", "labels": {"kubernetes.io/service-name": service_name}},
             "ports": [{"name": "https", "port": 8443}], "endpoints": endpoints})
     }
 
@@ -121,36 +122,36 @@ mod tests {
     fn resolves_a_service_to_a_ready_endpoint() {
         let ports = json!([{"name": "https", "port": 443}, {"port": 80}]);
         let spec = json!({"type": "ClusterIP", "ipFamilies": ["IPv4"], "ports": ports});
-        let away = json!({"addresses": ["10.0.0.1"], "conditions": {"ready": false}});
-        let reader = Objects::of([
+        let not_ready = json!({"addresses": ["10.0.0.1"], "conditions": {"ready": false}});
+        let reader = Objects::new([
             service("hook", spec.clone()),
             service("six", spec.clone()),
             service("idle", spec),
             service("far", json!({"type": "ExternalName", "externalName": "hook.example"})),
-            slice("hook", "IPv4", json!([away, {"addresses": ["10.0.0.2"], "conditions": {"ready": true}}])),
+            slice("hook", "IPv4", json!([not_ready, {"addresses": ["10.0.0.2"], "conditions": {"ready": true}}])),
             slice("hook", "IPv6", json!([{"addresses": ["fd00::2"], "conditions": {}}])),
-            slice("six", "IPv4", json!([away])),
+            slice("six", "IPv4", json!([not_ready])),
             slice("six", "IPv6", json!([{"addresses": ["fd00::2"], "conditions": {}}])),
         ]);
-        let located = |name: &str, port: u16| {
+        let resolve = |name: &str, port: u16| {
             let reference = ServiceReference { namespace: "a".to_owned(), name: name.to_owned(), port };
-            reference.locate(&*reader).map_err(|status| status.message)
+            reference.resolve(&*reader).map_err(|status| status.message)
         };
-        assert_eq!(located("hook", 443).unwrap(), ("10.0.0.2".to_owned(), 8443));
-        assert_eq!(located("six", 443).unwrap(), ("fd00::2".to_owned(), 8443));
-        assert_eq!(located("far", 443).unwrap(), ("hook.example".to_owned(), 443));
-        assert_eq!(located("hook", 8443).unwrap_err(), "no service port 8443 found for service \"hook\"");
-        assert_eq!(located("hook", 80).unwrap_err(), "no endpoints available for service \"hook\"");
-        assert_eq!(located("idle", 443).unwrap_err(), "no endpoints available for service \"idle\"");
-        assert_eq!(located("none", 443).unwrap_err(), "service \"none\" not found");
+        assert_eq!(resolve("hook", 443).unwrap(), ("10.0.0.2".to_owned(), 8443));
+        assert_eq!(resolve("six", 443).unwrap(), ("fd00::2".to_owned(), 8443));
+        assert_eq!(resolve("far", 443).unwrap(), ("hook.example".to_owned(), 443));
+        assert_eq!(resolve("hook", 8443).unwrap_err(), "no service port 8443 found for service \"hook\"");
+        assert_eq!(resolve("hook", 80).unwrap_err(), "no endpoints available for service \"hook\"");
+        assert_eq!(resolve("idle", 443).unwrap_err(), "no endpoints available for service \"idle\"");
+        assert_eq!(resolve("none", 443).unwrap_err(), "service \"none\" not found");
     }
 
     #[test]
-    fn a_reference_without_a_port_means_https() {
-        let read = |value: Value| ServiceReference::read(&value);
-        let reference = read(json!({"namespace": "a", "name": "hook"})).unwrap();
+    fn port_defaults_to_443() {
+        let from_value = |value: Value| ServiceReference::from_value(&value);
+        let reference = from_value(json!({"namespace": "a", "name": "hook"})).unwrap();
         assert_eq!((reference.port, reference.host().as_str()), (443, "hook.a.svc"));
-        assert_eq!(read(json!({"name": "hook", "port": 8443})).unwrap().port, 8443);
-        assert_eq!(read(Value::Null), None);
+        assert_eq!(from_value(json!({"name": "hook", "port": 8443})).unwrap().port, 8443);
+        assert_eq!(from_value(Value::Null), None);
     }
 }

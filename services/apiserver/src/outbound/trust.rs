@@ -8,35 +8,35 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, RootCertStore};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
-use trireme_service::tls::{ServerJudge, provider, server_verifier};
+use trireme_service::tls::{ServerTrustPolicy, provider, server_verifier};
 use x509_parser::time::ASN1Time;
 
 /// Returns a verifier that trusts these CAs (PEM), or the system's if none are given.
-pub(crate) fn verifier(authorities: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
-    let bundle: Vec<CertificateDer<'static>> = if authorities.is_empty() {
+pub(crate) fn verifier(ca_pem: &[u8]) -> Result<Arc<dyn ServerCertVerifier>, String> {
+    let bundle: Vec<CertificateDer<'static>> = if ca_pem.is_empty() {
         rustls_native_certs::load_native_certs().certs
     } else {
-        CertificateDer::pem_slice_iter(authorities).filter_map(Result::ok).collect()
+        CertificateDer::pem_slice_iter(ca_pem).filter_map(Result::ok).collect()
     };
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(bundle.iter().cloned());
-    if !authorities.is_empty() && roots.is_empty() {
+    if !ca_pem.is_empty() && roots.is_empty() {
         return Err("unable to load root certificates: unable to parse bytes as PEM block".to_owned());
     }
     // A system without trusted CAs has no verifier.
-    let signed = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build().ok();
-    let known = if authorities.is_empty() { Vec::new() } else { bundle };
-    Ok(server_verifier(Bundle { known, signed }))
+    let chain_verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider()).build().ok();
+    let pinned = if ca_pem.is_empty() { Vec::new() } else { bundle };
+    Ok(server_verifier(BundleVerifier { pinned, chain_verifier }))
 }
 
 /// Trusts certificates signed by the CAs, and the certificates of a configured bundle themselves. A server's
 /// certificate is often its own CA, and Go accepts it as both.
-struct Bundle {
-    known: Vec<CertificateDer<'static>>,
-    signed: Option<Arc<WebPkiServerVerifier>>,
+struct BundleVerifier {
+    pinned: Vec<CertificateDer<'static>>,
+    chain_verifier: Option<Arc<WebPkiServerVerifier>>,
 }
 
-impl ServerJudge for Bundle {
+impl ServerTrustPolicy for BundleVerifier {
     fn judge(
         &self,
         cert: &CertificateDer<'_>,
@@ -44,9 +44,9 @@ impl ServerJudge for Bundle {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), rustls::Error> {
-        if !self.known.iter().any(|known| known == cert) {
-            let signed = self.signed.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            return signed.verify_server_cert(cert, intermediates, name, &[], now).map(|_| ());
+        if !self.pinned.iter().any(|pinned_cert| pinned_cert == cert) {
+            let chain_verifier = self.chain_verifier.as_ref().ok_or(CertificateError::UnknownIssuer)?;
+            return chain_verifier.verify_server_cert(cert, intermediates, name, &[], now).map(|_| ());
         }
         verify_server_name(&ParsedCertificate::try_from(cert)?, name)?;
         let (_, parsed) = x509_parser::parse_x509_certificate(cert).map_err(|_| CertificateError::BadEncoding)?;
@@ -65,15 +65,15 @@ mod tests {
 
     #[test]
     fn trusts_a_certificate_in_the_bundle() {
-        let created = || rcgen::generate_simple_self_signed(["api.a.svc".to_owned()]).unwrap().cert;
-        let (own, other) = (created(), created());
-        let trusting = verifier(own.pem().as_bytes()).unwrap();
+        let generate = || rcgen::generate_simple_self_signed(["api.a.svc".to_owned()]).unwrap().cert;
+        let (trusted, other) = (generate(), generate());
+        let bundle_verifier = verifier(trusted.pem().as_bytes()).unwrap();
         let is_trusted = |certificate: &rcgen::Certificate, name: &str| {
             let name = ServerName::try_from(name.to_owned()).unwrap();
-            trusting.verify_server_cert(certificate.der(), &[], &name, &[], UnixTime::now()).is_ok()
+            bundle_verifier.verify_server_cert(certificate.der(), &[], &name, &[], UnixTime::now()).is_ok()
         };
-        assert!(is_trusted(&own, "api.a.svc"));
-        assert!(!is_trusted(&own, "other.a.svc"));
+        assert!(is_trusted(&trusted, "api.a.svc"));
+        assert!(!is_trusted(&trusted, "other.a.svc"));
         assert!(!is_trusted(&other, "api.a.svc"));
         assert!(verifier(b"no certificate").unwrap_err().contains("unable to parse bytes as PEM block"));
     }

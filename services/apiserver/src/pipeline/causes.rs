@@ -19,18 +19,18 @@ impl Engine {
         old: Option<(&Stored, &Value)>,
         new: Option<&Value>,
     ) -> Option<Cause> {
-        let (own, origin) = (context.trace.own()?, context.trace.origin()?);
+        let (span, origin) = (context.trace.trace_parent()?, context.trace.origin()?);
         let now = nanos(context.now);
-        let before = old.and_then(|(stored, _)| stored.cause.as_deref());
-        let mut cause = Cause::intent(own, now);
+        let previous = old.and_then(|(stored, _)| stored.cause.as_deref());
+        let mut cause = Cause::intent(span, now);
         match origin {
             Origin::Client => {}
             Origin::Inferred(since) => (cause.intent_time, cause.inferred) = (since, true),
             // The request could not join the trace, because the object was unknown when it arrived. Its write still
             // joins it.
-            Origin::Silent => {
+            Origin::Unattributed => {
                 let object = new.or(old.map(|(_, value)| value))?;
-                if let Some(found) = self.inferred(context, before, object) {
+                if let Some(found) = self.infer_cause(context, previous, object) {
                     return Some(Cause { cause: found.intent, cause_time: now, inferred: true, ..found });
                 }
             }
@@ -38,7 +38,7 @@ impl Engine {
         if let (Some((_, old)), Some(new)) = (old, new)
             && !changes_intent(old, new)
         {
-            let retained = before.copied().unwrap_or_default();
+            let retained = previous.copied().unwrap_or_default();
             (cause.intent, cause.intent_time) = (retained.intent, retained.intent_time);
         }
         Some(cause)
@@ -46,13 +46,13 @@ impl Engine {
 
     /// Infers the cause of an untraced write: the object's intent, or else its owner's, if it is recent. A service
     /// account's write counts as a reaction only if the object has a controller.
-    pub(super) fn inferred(&self, context: &Context, before: Option<&Cause>, object: &Value) -> Option<Cause> {
+    pub(super) fn infer_cause(&self, context: &Context, previous: Option<&Cause>, object: &Value) -> Option<Cause> {
         if !is_component(&context.user) && meta::controller(object).is_none() {
             return None;
         }
-        let oldest = nanos(context.now) - window(self.trace_window);
-        let young = |cause: &Cause| cause.intent.is_some() && cause.intent_time >= oldest;
-        before.copied().filter(young).or_else(|| self.owner_cause(context, object).filter(young))
+        let cutoff = nanos(context.now) - duration_nanos(self.trace_window);
+        let is_recent = |cause: &Cause| cause.intent.is_some() && cause.intent_time >= cutoff;
+        previous.copied().filter(is_recent).or_else(|| self.owner_cause(context, object).filter(is_recent))
     }
 
     /// The cause of the object's controller.
@@ -64,7 +64,7 @@ impl Engine {
         let namespace = match meta::namespace(object) {
             _ if !kind.namespaced => "",
             "" => &context.info.namespace,
-            own => own,
+            namespace => namespace,
         };
         let stored = self.cache.get(&kind.storage, &self.key(&kind, namespace, owner.name))?;
         (*stored.uid == *owner.uid).then(|| stored.cause.as_deref().copied()).flatten()
@@ -79,7 +79,7 @@ pub(super) fn may_react(user: &UserInfo) -> bool {
 /// Whether the user is a component that propagates traces because it reacts to objects.
 pub(super) fn is_component(user: &UserInfo) -> bool {
     let in_kube_system = user.service_account().is_some_and(|(namespace, _)| namespace == "kube-system");
-    let known = matches!(
+    let is_listed = matches!(
         user.name.as_str(),
         "system:kube-scheduler"
             | "system:kube-controller-manager"
@@ -88,24 +88,26 @@ pub(super) fn is_component(user: &UserInfo) -> bool {
             | "system:apiserver"
             | "trireme:local-path"
     );
-    known || in_kube_system || user.node_name().is_some()
+    is_listed || in_kube_system || user.node_name().is_some()
 }
 
 /// Whether anything changed other than the status, managed fields and the API server's counters.
 fn changes_intent(old: &Value, new: &Value) -> bool {
-    fn wanted<'a>(map: Option<&'a Map<String, Value>>, without: &[&str]) -> Vec<(&'a String, &'a Value)> {
-        map.into_iter().flatten().filter(|(key, _)| !without.contains(&key.as_str())).collect()
+    fn entries_except<'a>(map: Option<&'a Map<String, Value>>, excluded: &[&str]) -> Vec<(&'a String, &'a Value)> {
+        map.into_iter().flatten().filter(|(key, _)| !excluded.contains(&key.as_str())).collect()
     }
-    let metadata = ["managedFields", "resourceVersion", "generation"];
-    wanted(tree::map(old, &["metadata"]), &metadata) != wanted(tree::map(new, &["metadata"]), &metadata)
-        || wanted(old.as_object(), &["status", "metadata"]) != wanted(new.as_object(), &["status", "metadata"])
+    let ignored_metadata = ["managedFields", "resourceVersion", "generation"];
+    entries_except(tree::map(old, &["metadata"]), &ignored_metadata)
+        != entries_except(tree::map(new, &["metadata"]), &ignored_metadata)
+        || entries_except(old.as_object(), &["status", "metadata"])
+            != entries_except(new.as_object(), &["status", "metadata"])
 }
 
 fn nanos(at: jiff::Timestamp) -> i64 {
     i64::try_from(at.as_nanosecond()).unwrap_or(i64::MAX)
 }
 
-fn window(duration: Duration) -> i64 {
+fn duration_nanos(duration: Duration) -> i64 {
     i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX)
 }
 
@@ -116,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn status_and_bookkeeping_are_no_intent() {
+    fn status_and_managed_fields_do_not_change_intent() {
         let object = json!({"metadata": {"name": "a", "generation": 1}, "spec": {"x": 1}, "status": {"y": 1}});
         let mut other = object.clone();
         other["status"]["y"] = json!(2);
@@ -130,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn components_are_known_by_name() {
+    fn recognizes_components_by_name() {
         assert!(is_component(&UserInfo::new("system:serviceaccount:kube-system:deployment-controller", &[])));
         assert!(is_component(&UserInfo::new("system:node:n1", &["system:nodes"])));
         assert!(is_component(&UserInfo::new("system:cloud-controller-manager", &[])));

@@ -32,9 +32,11 @@ impl Engine {
         let reader = Reader { client: &self.client, decoder, deadline: context.deadline };
         let text = |name| request.param(name).unwrap_or_default();
         let page = match info.resource.as_str() {
-            "changes" => reader.changes(text("store"), revision(request, "after")?).await?,
+            "changes" => reader.changes(text("store"), revision_param(request, "after")?).await?,
             "objects" => {
-                reader.snapshot(revision(request, "revision")?, revision(request, "after")?, text("continue")).await?
+                reader
+                    .snapshot(revision_param(request, "revision")?, revision_param(request, "after")?, text("continue"))
+                    .await?
             }
             _ => return Err(Status::unknown_resource()),
         };
@@ -47,7 +49,7 @@ impl Engine {
     }
 
     /// Adds the request's user to a transaction. Leases are heartbeats, which the feed leaves out.
-    pub(super) fn attribute(&self, transaction: &mut Transaction, context: &Context, cause: Option<Cause>) {
+    pub(super) fn add_author(&self, transaction: &mut Transaction, context: &Context, cause: Option<Cause>) {
         if self.change_feed && !transaction.changes.iter().all(|change| self.is_lease(&change.key)) {
             let traceparent = cause.and_then(|cause| cause.cause).map(|span| span.to_string());
             transaction.changes.push(author::change(context, traceparent));
@@ -59,7 +61,7 @@ impl Engine {
     }
 }
 
-fn revision(request: &Request, name: &str) -> Result<i64, Status> {
+fn revision_param(request: &Request, name: &str) -> Result<i64, Status> {
     let Some(text) = request.param(name) else { return Ok(0) };
     let revision = text.parse().ok().filter(|revision| *revision >= 0);
     revision.ok_or_else(|| Status::bad_request(format!("{name} must be a revision, not {text:?}")))

@@ -1,7 +1,7 @@
 //! ComponentStatus, for `kubectl get componentstatuses`.
 //!
-//! kube-apiserver probes the scheduler and the controller manager on its own host. Trireme's can run anywhere, so their health is
-//! read from their Leases.
+//! kube-apiserver probes the scheduler and the controller manager on its own host. Trireme's can run anywhere, so their
+//! health is read from their Leases.
 
 use std::sync::Arc;
 
@@ -19,14 +19,14 @@ use crate::storage::codec::Codec;
 use crate::storage::compactor;
 
 /// The label that names the group of a Trireme worker's Lease. Kubernetes' components have one Lease, named after them.
-const GROUP: &str = "trireme.dev/claims";
+const GROUP_LABEL: &str = "trireme.dev/claims";
 /// Each elected component, and the prefixes of its Leases' names or groups in kube-system.
-const ELECTED: [(&str, [&str; 2]); 2] = [
+const ELECTED_COMPONENTS: [(&str, [&str; 2]); 2] = [
     ("controller-manager", ["kube-controller-manager", "trireme-controllers"]),
     ("scheduler", ["kube-scheduler", "trireme-scheduler"]),
 ];
 
-pub(super) fn is_kind(kind: &Kind) -> bool {
+pub(super) fn is_component_status(kind: &Kind) -> bool {
     kind.group.is_empty() && kind.kind == "ComponentStatus"
 }
 
@@ -48,15 +48,15 @@ impl Engine {
             }));
         }
         let options = ListOptions::read(request)?;
-        let bad = |error: trireme_machinery::Error| Status::bad_request(error.to_string());
-        let labels = labels::Selector::parse(&options.label_selector).map_err(bad)?;
-        let fields = fields::Selector::parse(&options.field_selector).map_err(bad)?;
+        let bad_request = |error: trireme_machinery::Error| Status::bad_request(error.to_string());
+        let labels = labels::Selector::parse(&options.label_selector).map_err(bad_request)?;
+        let fields = fields::Selector::parse(&options.field_selector).map_err(bad_request)?;
         // A ComponentStatus has no labels, and no field but its name.
         let is_selected = |name: &str| labels.matches(&Map::new()) && fields.matches(&[("metadata.name", name)]);
         let (codec, revision) = (Codec::new(kind.clone()), self.cache.head().revision);
         let items = statuses
             .filter(|status| is_selected(meta::name(status)))
-            .map(|status| Arc::new(codec.make(meta::name(&status), &status, revision, None)))
+            .map(|status| Arc::new(codec.build(meta::name(&status), &status, revision, None)))
             .collect();
         let list = ListResponse { kind, items, revision, continue_token: String::new(), remaining: None, shards: None };
         Ok(ApiResponse::List(Box::new(list)))
@@ -73,7 +73,8 @@ impl Engine {
         let cached = ListOptions { revision: Some(0), ..ListOptions::default() };
         let leases = self.list_objects(context, &target, &cached).await?.items;
         let leases: Vec<Value> = leases.iter().map(|lease| lease.value()).collect();
-        let elected = ELECTED.map(|(name, prefixes)| status(name, check_leases(&leases, &prefixes, Timestamp::now())));
+        let elected =
+            ELECTED_COMPONENTS.map(|(name, prefixes)| status(name, check_leases(&leases, &prefixes, Timestamp::now())));
         Ok(elected.into_iter().chain([store]).collect())
     }
 }
@@ -85,11 +86,11 @@ fn check_leases(leases: &[Value], prefixes: &[&str], now: Timestamp) -> Result<(
         !tree::text(lease, &["spec", "holderIdentity"]).is_empty()
             && renewed.is_ok_and(|renewed| now.duration_since(renewed).as_secs() <= duration)
     };
-    let mut own = leases.iter().filter(|lease| {
-        let group = tree::text(lease, &["metadata", "labels", GROUP]);
+    let mut matching = leases.iter().filter(|lease| {
+        let group = tree::text(lease, &["metadata", "labels", GROUP_LABEL]);
         prefixes.iter().any(|prefix| group.starts_with(prefix) || meta::name(lease).starts_with(prefix))
     });
-    if own.any(is_held) { Ok(()) } else { Err("no instance has renewed its Lease in kube-system".to_owned()) }
+    if matching.any(is_held) { Ok(()) } else { Err("no instance has renewed its Lease in kube-system".to_owned()) }
 }
 
 fn status(name: &str, health: Result<(), String>) -> Value {

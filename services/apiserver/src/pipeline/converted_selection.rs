@@ -9,13 +9,14 @@ use trireme_machinery::status::Status;
 
 use super::versions;
 use crate::cache::{Change, Event, Selection};
-use crate::conversion::{Converter, is_by_webhook};
+use crate::conversion::{Converter, uses_webhook};
 
 /// Returns the part of a selection that can be evaluated on stored objects, or `None` if all of it can.
 pub(super) fn before_conversion(kind: &Kind, selection: &Selection) -> Option<Selection> {
-    let of_every_version =
-        |wanted: &fields::Requirement| matches!(wanted.field.as_str(), "metadata.name" | "metadata.namespace");
-    if !is_by_webhook(kind) || selection.fields.requirements().iter().all(of_every_version) {
+    let is_version_independent = |requirement: &fields::Requirement| {
+        matches!(requirement.field.as_str(), "metadata.name" | "metadata.namespace")
+    };
+    if !uses_webhook(kind) || selection.fields.requirements().iter().all(is_version_independent) {
         return None;
     }
     Some(Selection { fields: fields::Selector::everything(), ..selection.clone() })

@@ -14,9 +14,9 @@ use crate::storage::txn::Change;
 use crate::storage::{Outcome, Transaction};
 
 /// The verb that the caller needs in addition to `delete`.
-const VERB: &str = "unsafe-delete-ignore-read-errors";
+const UNSAFE_DELETE_VERB: &str = "unsafe-delete-ignore-read-errors";
 /// Marks the audit record of such a request.
-const ANNOTATION: &str = "apiserver.k8s.io/unsafe-delete-ignore-read-error";
+const AUDIT_ANNOTATION: &str = "apiserver.k8s.io/unsafe-delete-ignore-read-error";
 
 impl Engine {
     /// Removes the object's key from the store. Returns a conflict if its value is readable.
@@ -26,8 +26,8 @@ impl Engine {
         target: &Target,
         dry_run: bool,
     ) -> Result<ApiResponse, Status> {
-        context.annotate(ANNOTATION, "");
-        self.may_delete_corrupt(context, target).await?;
+        context.annotate(AUDIT_ANNOTATION, "");
+        self.authorize_unsafe_delete(context, target).await?;
         let key = self.key(&target.kind, &target.namespace, &target.name);
         let conflict = |reason: &str| Status::conflict(&target.resource(), &target.name, invalid_object(&key, reason));
         let codec = self.codec(&target.kind)?;
@@ -39,13 +39,13 @@ impl Engine {
         if !dry_run {
             let cause = self.cause(context, None, None);
             let change = Change { key: key.clone(), expected: Some(found.mod_revision), value: None, lease: 0, cause };
-            let mut transaction = Transaction::of(change);
-            self.attribute(&mut transaction, context, cause);
+            let mut transaction = Transaction::new(change);
+            self.add_author(&mut transaction, context, cause);
             let Outcome::Written(revision) = self.transact(context, &transaction).await? else {
                 return Err(conflict("the object has been modified"));
             };
-            context.wrote(revision);
-            self.settle(revision, context).await;
+            context.record_write(revision);
+            self.wait_for_cache(revision, context).await;
         }
         let details = Details { name: target.name.clone(), kind: target.kind.kind.clone(), ..Details::default() };
         let mut status = Status::success(Some(details));
@@ -53,18 +53,18 @@ impl Engine {
         Ok(ApiResponse::Status(Box::new(status)))
     }
 
-    async fn may_delete_corrupt(&self, context: &Context, target: &Target) -> Result<(), Status> {
+    async fn authorize_unsafe_delete(&self, context: &Context, target: &Target) -> Result<(), Status> {
         if context.fence.is_some() {
-            return Err(Status::bad_request("an unsafe deletion can not be fenced"));
+            return Err(Status::bad_request("an unsafe deletion cannot be fenced"));
         }
-        let attributes = Attributes { verb: VERB, ..Attributes::of(&context.info) };
-        let decision = self.parts()?.authorizer.authorize(context, &attributes).await;
+        let attributes = Attributes { verb: UNSAFE_DELETE_VERB, ..Attributes::from_request(&context.info) };
+        let decision = self.components()?.authorizer.authorize(context, &attributes).await;
         if decision.allowed() {
             return Ok(());
         }
         let reason = match decision.error {
-            Some(error) => format!("error while checking permission for \"{VERB}\", {error}"),
-            None => format!("not permitted to do \"{VERB}\", reason: {}", decision.reason),
+            Some(error) => format!("error while checking permission for \"{UNSAFE_DELETE_VERB}\", {error}"),
+            None => format!("not permitted to do \"{UNSAFE_DELETE_VERB}\", reason: {}", decision.reason),
         };
         Err(Status::forbidden(&target.resource(), &target.name, reason))
     }

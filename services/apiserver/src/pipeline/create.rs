@@ -9,9 +9,9 @@ use trireme_machinery::{meta, names};
 use super::ObjectBody;
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
-use super::persist::{Committed, fill_system_fields};
+use super::persist::{CommitOutcome, fill_system_fields};
 use super::versions::dry_run_result;
-use super::writing::Writing;
+use super::write_op::WriteOp;
 use crate::admission::Operation;
 use crate::auth::Attributes;
 use crate::contract::{Context, LinkedWrites};
@@ -30,37 +30,37 @@ impl Engine {
         options: &WriteOptions,
         admit: Admit,
     ) -> Result<ObjectBody, Status> {
-        self.check_defined(target, meta::name(&object))?;
-        let write = Writing {
+        self.check_crd_active(target, meta::name(&object))?;
+        let write = WriteOp {
             engine: self,
             context,
             target,
             operation: Operation::Create,
             subresource: "",
-            options: options.object("CreateOptions"),
+            options: options.to_object("CreateOptions"),
             dry_run: options.dry_run,
             admit,
-            may_drop_managers: !options.owned,
-            sent: Default::default(),
+            may_drop_managed_fields: !options.is_apply,
+            reached_store: Default::default(),
         };
-        let may_be_tried_again = meta::name(&object).is_empty() || self.linked_writes_for(&target.kind)?.is_some();
-        if !may_be_tried_again {
+        let is_retryable = meta::name(&object).is_empty() || self.linked_writes_for(&target.kind)?.is_some();
+        if !is_retryable {
             return self.try_create(&write, object, options).await?;
         }
-        let mut rejection = None;
+        let mut last_error = None;
         for _ in 0..MAX_ATTEMPTS {
             match self.try_create(&write, object.clone(), options).await? {
                 Ok(created) => return Ok(created),
-                Err(again) => rejection = Some(again),
+                Err(error) => last_error = Some(error),
             }
         }
-        Err(rejection.unwrap_or_else(|| Status::internal("the create was not attempted")))
+        Err(last_error.unwrap_or_else(|| Status::internal("the create was not attempted")))
     }
 
     /// Makes one attempt. The inner error is retryable.
     async fn try_create(
         &self,
-        write: &Writing<'_>,
+        write: &WriteOp<'_>,
         mut object: Value,
         options: &WriteOptions,
     ) -> Result<Result<ObjectBody, Status>, Status> {
@@ -72,7 +72,7 @@ impl Engine {
         }
         write.mutate(&mut object, None).await?;
         mutation::match_namespace(&mut object, &target.namespace)?;
-        let generated = name(&mut object);
+        let generated = generate_name(&mut object);
         wipe_system_fields(&mut object);
         fill_system_fields(&mut object, context);
         let linked_writes = write.validate(&mut object, None).await?;
@@ -80,9 +80,9 @@ impl Engine {
         let name = meta::name(&object).to_owned();
         let key = self.key(&target.kind, &target.namespace, &name);
         if options.dry_run {
-            let taken = write.newest(&key).await?.stored.is_some();
-            if taken {
-                return Err(exists(target, &name, generated));
+            let name_in_use = write.read_latest(&key).await?.stored.is_some();
+            if name_in_use {
+                return Err(already_exists(target, &name, generated));
             }
             return Ok(Ok(dry_run_result(&target.kind, object)));
         }
@@ -92,26 +92,26 @@ impl Engine {
             return Err(Status::failure(500, Reason::Unknown, reason));
         }
         // The CRD may have been finalized during admission, which can take seconds.
-        self.check_defined(target, &name)?;
+        self.check_crd_active(target, &name)?;
         match write.persist(&key, None, Some(object), linked_writes).await? {
-            Committed::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
-            Committed::Moved(_) if generated => Ok(Err(exists(target, &name, generated))),
-            Committed::Moved(_) => Err(exists(target, &name, generated)),
-            Committed::LinkedKeyExists(key) => {
-                let reason = format!("{key} was taken at the same time; please try again");
+            CommitOutcome::Done(stored) => Ok(Ok(self.response_object(&target.kind, stored).await?)),
+            CommitOutcome::Conflict(_) if generated => Ok(Err(already_exists(target, &name, generated))),
+            CommitOutcome::Conflict(_) => Err(already_exists(target, &name, generated)),
+            CommitOutcome::LinkedKeyExists(key) => {
+                let reason = format!("{key} was allocated concurrently; please try again");
                 Ok(Err(Status::conflict(&target.resource(), &name, reason)))
             }
         }
     }
 
     /// Rejects a new object whose CRD is terminating or deleted.
-    fn check_defined(&self, target: &Target, name: &str) -> Result<(), Status> {
+    fn check_crd_active(&self, target: &Target, name: &str) -> Result<(), Status> {
         let kind = &target.kind;
         if kind.custom.is_none() {
             return Ok(());
         }
-        let now = self.kinds().by_resource(&kind.group, &kind.version, &kind.plural);
-        if now.ok_or_else(Status::unknown_resource)?.is_terminating() {
+        let current = self.kinds().by_resource(&kind.group, &kind.version, &kind.plural);
+        if current.ok_or_else(Status::unknown_resource)?.is_terminating() {
             let reason = "create not allowed while custom resource definition is terminating";
             return Err(Status::forbidden(&target.resource(), name, reason));
         }
@@ -120,12 +120,12 @@ impl Engine {
 
     /// Checks that the caller may create the object that the request updates. A create request was already authorized
     /// for that.
-    pub(super) async fn may_create(&self, context: &Context) -> Result<(), Status> {
+    pub(super) async fn authorize_create(&self, context: &Context) -> Result<(), Status> {
         if context.internal || !matches!(context.info.verb.as_str(), "update" | "patch") {
             return Ok(());
         }
-        let attributes = Attributes { verb: "create", ..Attributes::of(&context.info) };
-        self.parts()?.authorizer.require(context, &attributes).await
+        let attributes = Attributes { verb: "create", ..Attributes::from_request(&context.info) };
+        self.components()?.authorizer.require(context, &attributes).await
     }
 
     /// The provider of a kind's linked writes, if it has one.
@@ -134,12 +134,12 @@ impl Engine {
         kind: &trireme_kinds::Kind,
     ) -> Result<Option<Arc<dyn LinkedWrites>>, Status> {
         let key = (kind.group.clone(), kind.plural.clone());
-        Ok(self.parts()?.linked_writes.get(&key).cloned())
+        Ok(self.components()?.linked_writes.get(&key).cloned())
     }
 }
 
 /// Generates a name for an object that has only a `generateName`. Returns whether it did.
-fn name(object: &mut Value) -> bool {
+fn generate_name(object: &mut Value) -> bool {
     let generated = meta::name(object).is_empty() && !meta::generate_name(object).is_empty();
     if generated {
         let name = names::generate(meta::generate_name(object));
@@ -149,7 +149,7 @@ fn name(object: &mut Value) -> bool {
 }
 
 /// The error for a name that already exists.
-fn exists(target: &Target, name: &str, generated: bool) -> Status {
+fn already_exists(target: &Target, name: &str, generated: bool) -> Status {
     if generated {
         Status::generate_name_conflict(&target.resource(), name, 1)
     } else {

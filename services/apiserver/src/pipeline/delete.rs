@@ -11,11 +11,11 @@ use trireme_machinery::meta;
 use trireme_machinery::status::{Details, Status};
 
 use super::ObjectBody;
-use super::deletion::{Plan, plan};
+use super::deletion_plan::{Plan, plan};
 use super::engine::{Engine, Target};
 use super::mutation::Admit;
 use super::read::ListResponse;
-use super::writing::{Base, Old, Tried, Writing};
+use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::contract::{Context, Stored};
 use crate::error::timed_out;
@@ -28,7 +28,7 @@ pub(crate) enum Deleted {
     /// The object: its last version, or its state while terminating.
     Object(ObjectBody),
     /// A Status that confirms the removal.
-    Gone(Box<Status>),
+    Status(Box<Status>),
 }
 
 // === impl Engine ===
@@ -42,17 +42,17 @@ impl Engine {
         options: &DeleteOptions,
         admit: Admit,
     ) -> Result<(Deleted, bool), Status> {
-        let write = Writing {
+        let write = WriteOp {
             engine: self,
             context,
             target,
             operation: Operation::Delete,
             subresource: "",
-            options: options.object(),
+            options: options.to_object(),
             dry_run: options.dry_run,
             admit,
-            may_drop_managers: false,
-            sent: Default::default(),
+            may_drop_managed_fields: false,
+            reached_store: Default::default(),
         };
         let key = self.key(&target.kind, &target.namespace, &target.name);
         let mut base = write.base(&key).await?;
@@ -60,8 +60,8 @@ impl Engine {
             let Some(stored) = &base.stored else { return Err(target.not_found()) };
             base = match self.try_delete(&write, &key, stored, options).await {
                 Ok(Ok(deleted)) => return Ok(deleted),
-                Ok(Err(moved)) => moved,
-                Err(rejection) => write.newer(&key, &base, rejection).await?,
+                Ok(Err(newer)) => newer,
+                Err(rejection) => write.retry_base(&key, &base, rejection).await?,
             };
         }
         Err(timed_out())
@@ -69,54 +69,68 @@ impl Engine {
 
     async fn try_delete(
         &self,
-        write: &Writing<'_>,
+        write: &WriteOp<'_>,
         key: &str,
         stored: &Arc<Stored>,
         options: &DeleteOptions,
-    ) -> Tried<(Deleted, bool)> {
+    ) -> AttemptResult<(Deleted, bool)> {
         let kind = &write.target.kind;
         let old = self.convert(kind, stored).await?;
         check_preconditions(kind, &old, options)?;
-        let grace = kind.hooks.graceful_delete(&old, options.grace).filter(|_| !meta::is_deleting(&old));
-        write.allow_delete(&old, &DeleteOptions { grace: grace.or(options.grace), ..options.clone() }.object()).await?;
-        let stays = match plan(kind, &old, options, write.context.now) {
-            Plan::Remove(last) if options.dry_run => return Ok(Ok((gone(kind, last), true))),
+        let grace = kind.hooks.graceful_delete(&old, options.grace_period_seconds).filter(|_| !meta::is_deleting(&old));
+        write
+            .admit_delete(
+                &old,
+                &DeleteOptions { grace_period_seconds: grace.or(options.grace_period_seconds), ..options.clone() }
+                    .to_object(),
+            )
+            .await?;
+        let object = match plan(kind, &old, options, write.context.now) {
+            Plan::Remove(last) if options.dry_run => return Ok(Ok((deleted_response(kind, last), true))),
             Plan::Remove(last) => {
-                return Ok(self.remove(write, key, (stored, &old), last).await?.map(|gone| (gone, true)));
+                return Ok(self.remove(write, key, (stored, &old), last).await?.map(|deleted| (deleted, true)));
             }
             Plan::Wait => self.response_object(kind, stored.clone()).await?,
             Plan::Mark(new) if options.dry_run => ObjectBody::Value(new),
             Plan::Mark(new) => match write.replace(key, (stored, &old), Some(new), Vec::new()).await? {
                 Ok(marked) => self.response_object(kind, marked).await?,
-                Err(moved) => return Ok(Err(moved)),
+                Err(newer) => return Ok(Err(newer)),
             },
         };
-        Ok(Ok((Deleted::Object(stays), false)))
+        Ok(Ok((Deleted::Object(object), false)))
     }
 
     /// Removes an object from the store. If this deletion both marks and removes it (a Pod with no grace period), the
     /// marked version is written first, because Pod watchers expect a `deletionTimestamp` in the last event.
-    async fn remove(&self, write: &Writing<'_>, key: &str, old: Old<'_>, mut last: Value) -> Tried<Deleted> {
-        let (kind, (_, before)) = (&write.target.kind, old);
+    async fn remove(
+        &self,
+        write: &WriteOp<'_>,
+        key: &str,
+        old: OldObject<'_>,
+        mut last: Value,
+    ) -> AttemptResult<Deleted> {
+        let (kind, (_, old_value)) = (&write.target.kind, old);
         let mut marked = None;
-        if meta::is_deleting(&last) && !meta::is_deleting(before) {
+        if meta::is_deleting(&last) && !meta::is_deleting(old_value) {
             match write.replace(key, old, Some(last.clone()), Vec::new()).await? {
                 Ok(written) => marked = Some(written),
-                Err(moved) => return Ok(Err(moved)),
+                Err(newer) => return Ok(Err(newer)),
             }
         }
         let old = marked.as_deref().map_or(old, |marked| (marked, &last));
-        let linked_writes = self.linked_writes_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default();
+        let linked_writes = self.linked_writes_for(kind)?.map(|hooks| hooks.delete(old_value)).unwrap_or_default();
         let removed = match (write.replace(key, old, None, linked_writes).await?, marked) {
             (Ok(removed), _) => removed,
             // Another client saw the mark and removed it first. Any object that now has this name is a different one.
-            (Err(Base { stored, .. }), Some(marked)) if stored.as_ref().is_none_or(|now| now.uid != marked.uid) => {
+            (Err(BaseVersion { stored, .. }), Some(marked))
+                if stored.as_ref().is_none_or(|current| current.uid != marked.uid) =>
+            {
                 marked
             }
-            (Err(moved), _) => return Ok(Err(moved)),
+            (Err(newer), _) => return Ok(Err(newer)),
         };
         meta::set_resource_version(&mut last, &removed.revision.to_string());
-        Ok(Ok(gone(kind, last)))
+        Ok(Ok(deleted_response(kind, last)))
     }
 
     /// Deletes every object of a list with limited concurrency, and returns the list. After a failure no more deletions
@@ -130,18 +144,18 @@ impl Engine {
         admit: Admit,
     ) -> Result<ListResponse, Status> {
         let response = self.list_objects(context, target, list).await?;
-        let mut waiting = response.items.iter();
+        let mut pending = response.items.iter();
         let mut in_flight = FuturesUnordered::new();
         let mut failure = None;
         loop {
             while failure.is_none() && in_flight.len() < self.delete_workers {
-                let Some(item) = waiting.next() else { break };
-                let one = Target {
+                let Some(item) = pending.next() else { break };
+                let item_target = Target {
                     kind: target.kind.clone(),
                     namespace: item.namespace.to_string(),
                     name: item.name.to_string(),
                 };
-                in_flight.push(async move { self.delete_object(context, &one, options, admit).await });
+                in_flight.push(async move { self.delete_object(context, &item_target, options, admit).await });
             }
             match in_flight.next().await {
                 None => break,
@@ -154,11 +168,11 @@ impl Engine {
 }
 
 /// The response for a removed object.
-fn gone(kind: &Kind, last: Value) -> Deleted {
+fn deleted_response(kind: &Kind, last: Value) -> Deleted {
     if kind.rules.returns_deleted {
         return Deleted::Object(ObjectBody::Value(last));
     }
-    Deleted::Gone(Box::new(Status::success(Some(Details {
+    Deleted::Status(Box::new(Status::success(Some(Details {
         name: meta::name(&last).to_owned(),
         group: kind.group.clone(),
         kind: kind.plural.clone(),
@@ -168,9 +182,9 @@ fn gone(kind: &Kind, last: Value) -> Deleted {
 }
 
 /// Returns the warning for a client that relies on the kind's default propagation policy.
-pub(crate) fn warning(kind: &Kind, options: &DeleteOptions) -> Option<&'static str> {
-    let left_open = options.propagation.is_none() && options.orphan_dependents.is_none();
-    kind.rules.propagation_warning.filter(|_| left_open)
+pub(crate) fn propagation_warning(kind: &Kind, options: &DeleteOptions) -> Option<&'static str> {
+    let is_unspecified = options.propagation.is_none() && options.orphan_dependents.is_none();
+    kind.rules.propagation_warning.filter(|_| is_unspecified)
 }
 
 /// Checks the options' uid and resourceVersion preconditions.

@@ -8,12 +8,12 @@ use tracing::Instrument as _;
 use trireme_kinds::Kind;
 use trireme_machinery::status::{Status, cause};
 use trireme_machinery::{go, names};
-use trireme_service::pages;
+use trireme_service::endpoints;
 
-use super::apply::{self, Configuration};
+use super::apply::{self, ApplyConfiguration};
 use super::delete::{self, Deleted};
 use super::engine::{Engine, Target, method_not_allowed};
-use super::grace;
+use super::livez_grace;
 use super::mutation::{self, Admit};
 use super::patch::{self, Patch};
 use super::scale::{self, SCALE};
@@ -31,7 +31,7 @@ impl Engine {
     /// Executes a request that has been authenticated and authorized.
     pub(crate) async fn dispatch(&self, context: &Context, request: &Request) -> Result<ApiResponse, Status> {
         let info = &request.info;
-        let parts = self.parts()?;
+        let parts = self.components()?;
         if !info.is_resource {
             return self.serve_non_resource(request).await;
         }
@@ -52,7 +52,7 @@ impl Engine {
         }
         check_verb(&target.kind, request)?;
         check_name(request)?;
-        if component_status::is_kind(&target.kind) {
+        if component_status::is_component_status(&target.kind) {
             return self.component_statuses(context, &target, request).await;
         }
         let has_subresource = !info.subresource.is_empty() && info.subresource != "status";
@@ -62,7 +62,7 @@ impl Engine {
             return outcome;
         }
         match info.verb.as_str() {
-            "get" => self.get(context, &target, request).await,
+            "get" => self.handle_get(context, &target, request).await,
             "list" => {
                 let options = ListOptions::read(request)?;
                 let list = self.list_objects(context, &target, &options).await?;
@@ -71,7 +71,7 @@ impl Engine {
             "watch" => {
                 let options = ListOptions::read(request)?;
                 let mut watcher = self.watch_objects(context, &target, &options).await?;
-                watcher.counted = self.limits.count(request);
+                watcher.flow_guard = self.limits.register_watch(request);
                 Ok(ApiResponse::Watch(Box::new(watcher)))
             }
             "create" => self.handle_create(context, &target, request).await,
@@ -81,7 +81,7 @@ impl Engine {
             "deletecollection" => {
                 let list = ListOptions::read(request)?;
                 let options = DeleteOptions::read(request)?;
-                if let Some(warning) = delete::warning(&target.kind, &options) {
+                if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
                     context.warn(warning);
                 }
                 let response = self.delete_collection(context, &target, &list, &options, Admit::Yes).await?;
@@ -97,38 +97,38 @@ impl Engine {
         if path == "/version" && request.info.verb != "get" {
             return Err(method_not_allowed());
         }
-        let preparation: Vec<_> =
-            self.parts()?.documents.iter().filter_map(|documents| documents.preparation(request)).collect();
-        for preparation in preparation {
-            let created = tokio::task::spawn_blocking(preparation).await;
-            created.map_err(|error| Status::internal(format!("failed to build the document: {error}")))?;
+        let preparations: Vec<_> =
+            self.components()?.documents.iter().filter_map(|documents| documents.preparation(request)).collect();
+        for preparation in preparations {
+            let result = tokio::task::spawn_blocking(preparation).await;
+            result.map_err(|error| Status::internal(format!("failed to build the document: {error}")))?;
         }
-        if let Some(response) = self.parts()?.documents.iter().find_map(|documents| documents.handle(request)) {
+        if let Some(response) = self.components()?.documents.iter().find_map(|documents| documents.handle(request)) {
             return Ok(response.into());
         }
         let query = request.query_string();
-        let mut page = pages::answer(&self.health, path, &query).await.ok_or_else(Status::unknown_resource)?;
+        let mut response = endpoints::handle(&self.health, path, &query).await.ok_or_else(Status::unknown_resource)?;
         if self.started.elapsed() < self.livez_grace {
-            page = grace::lenient(path, request.param("verbose").is_some(), page);
+            response = livez_grace::apply_grace_period(path, request.param("verbose").is_some(), response);
         }
         Ok(ApiResponse::Raw(RawResponse {
-            code: page.status,
-            content_type: page.content_type.to_owned(),
+            code: response.status,
+            content_type: response.content_type.to_owned(),
             headers: vec![("X-Content-Type-Options".to_owned(), "nosniff".to_owned())],
-            body: Body::Full(page.body.into()),
+            body: Body::Full(response.body.into()),
         }))
     }
 
-    async fn get(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
-        if options::flag(request, "export") == Some(true) {
+    async fn handle_get(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
+        if options::bool_param(request, "export") == Some(true) {
             return Err(Status::bad_request("the export parameter, deprecated since v1.14, is no longer supported"));
         }
-        let revision = options::revision(request.param("resourceVersion").unwrap_or_default())?;
+        let revision = options::parse_revision(request.param("resourceVersion").unwrap_or_default())?;
         let stored = self.get_object(context, target, revision).await?;
         if request.info.subresource == SCALE {
             return scale::response_object(&target.kind, &self.convert(&target.kind, &stored).await?);
         }
-        Ok(object(200, &target.kind, self.response_object(&target.kind, stored).await?))
+        Ok(object_response(200, &target.kind, self.response_object(&target.kind, stored).await?))
     }
 
     async fn handle_create(
@@ -138,11 +138,11 @@ impl Engine {
         request: &Request,
     ) -> Result<ApiResponse, Status> {
         let options = WriteOptions::read(request, "CreateOptions")?;
-        let mut new = decode::object(context, &target.kind, request, options.validation)?;
+        let mut new = decode::decode_object(context, &target.kind, request, options.validation)?;
         mutation::dedup_owners(context, &mut new, false);
-        let span = self.waited_span(context, &new);
-        let created = self.create_object(context, target, new, &options, Admit::Yes).instrument(span).await?;
-        Ok(object(201, &target.kind, created))
+        let span = self.deferred_span(context, &new);
+        let result = self.create_object(context, target, new, &options, Admit::Yes).instrument(span).await?;
+        Ok(object_response(201, &target.kind, result))
     }
 
     async fn handle_update(
@@ -152,9 +152,9 @@ impl Engine {
         request: &Request,
     ) -> Result<ApiResponse, Status> {
         let options = WriteOptions::read(request, "UpdateOptions")?;
-        let sent = sent(target, request)?;
+        let body_target = target_of_body(target, request)?;
         let read = || -> Result<Value, Status> {
-            let mut new = decode::object(context, &sent.kind, request, options.validation)?;
+            let mut new = decode::decode_object(context, &body_target.kind, request, options.validation)?;
             // Checked before the object is looked up.
             check_identity(&mut new, target)?;
             mutation::dedup_owners(context, &mut new, false);
@@ -164,15 +164,15 @@ impl Engine {
     }
 
     async fn handle_patch(&self, context: &Context, target: &Target, request: &Request) -> Result<ApiResponse, Status> {
-        let sent = sent(target, request)?;
+        let body_target = target_of_body(target, request)?;
         let (mut change, options): (Box<dyn Change + '_>, _) =
-            if options::media_type(&request.content_type) == apply::FORM {
-                let configuration = Configuration::read(self, context, &sent, request)?;
+            if options::media_type(&request.content_type) == apply::APPLY_MEDIA_TYPE {
+                let configuration = ApplyConfiguration::read(self, context, &body_target, request)?;
                 let options = configuration.options.clone();
                 (Box::new(configuration), options)
             } else {
-                patch::check_form(&target.kind, request)?;
-                let patch = Patch::read(context, &sent.kind, request)?;
+                patch::check_patch_type(&target.kind, request)?;
+                let patch = Patch::read(context, &body_target.kind, request)?;
                 let options = patch.options.clone();
                 (Box::new(patch), options)
             };
@@ -192,7 +192,7 @@ impl Engine {
             return self.update_scale(context, target, change, options).await;
         }
         let updated = self.update_object(context, target, subresource, change, options, Admit::Yes).await?;
-        Ok(object(if updated.created { 201 } else { 200 }, &target.kind, updated.object))
+        Ok(object_response(if updated.created { 201 } else { 200 }, &target.kind, updated.object))
     }
 
     async fn handle_delete(
@@ -205,27 +205,27 @@ impl Engine {
         if options.is_unsafe {
             return self.delete_corrupt(context, target, options.dry_run).await;
         }
-        if let Some(warning) = delete::warning(&target.kind, &options) {
+        if let Some(warning) = delete::propagation_warning(&target.kind, &options) {
             context.warn(warning);
         }
-        let (deleted, gone) = self.delete_object(context, target, &options, Admit::Yes).await?;
-        let code = if !gone && options.orphan_dependents == Some(false) { 202 } else { 200 };
+        let (deleted, removed) = self.delete_object(context, target, &options, Admit::Yes).await?;
+        let code = if !removed && options.orphan_dependents == Some(false) { 202 } else { 200 };
         Ok(match deleted {
-            Deleted::Object(body) => object(code, &target.kind, body),
-            Deleted::Gone(status) => ApiResponse::Status(status),
+            Deleted::Object(body) => object_response(code, &target.kind, body),
+            Deleted::Status(status) => ApiResponse::Status(status),
         })
     }
 }
 
 /// The target that the body of an update or patch describes: the object or its Scale.
-fn sent<'a>(target: &'a Target, request: &Request) -> Result<Cow<'a, Target>, Status> {
+fn target_of_body<'a>(target: &'a Target, request: &Request) -> Result<Cow<'a, Target>, Status> {
     if request.info.subresource == SCALE {
         return Ok(Cow::Owned(Target { kind: scale::kind()?.clone(), ..target.clone() }));
     }
     Ok(Cow::Borrowed(target))
 }
 
-fn object(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> ApiResponse {
+fn object_response(code: u16, kind: &Arc<Kind>, object: ObjectBody) -> ApiResponse {
     ApiResponse::Object(ObjectResponse { code, kind: Some(kind.clone()), object })
 }
 
@@ -237,23 +237,24 @@ fn check_verb(kind: &Kind, request: &Request) -> Result<(), Status> {
         None => kind.has_verb(&info.verb),
     };
     // A create targets a collection and a change targets an object, never the reverse.
-    let fits = match info.verb.as_str() {
+    let name_ok = match info.verb.as_str() {
         "create" => info.name.is_empty() == info.subresource.is_empty(),
         "get" | "update" | "patch" | "delete" => !info.name.is_empty(),
         "deletecollection" => info.name.is_empty(),
         _ => true,
     };
     // Only reads are allowed across namespaces.
-    let placed = !kind.namespaced || !info.namespace.is_empty() || matches!(&*info.verb, "get" | "list" | "watch");
-    if allowed && fits && placed { Ok(()) } else { Err(method_not_allowed()) }
+    let namespace_ok =
+        !kind.namespaced || !info.namespace.is_empty() || matches!(&*info.verb, "get" | "list" | "watch");
+    if allowed && name_ok && namespace_ok { Ok(()) } else { Err(method_not_allowed()) }
 }
 
 /// A name used for a lookup must be a single key segment. Lists and watches only compare it.
 fn check_name(request: &Request) -> Result<(), Status> {
     let info = &request.info;
-    let faults = names::is_path_segment(&info.name);
-    if faults.is_empty() || matches!(&*info.verb, "list" | "watch") {
+    let violations = names::is_path_segment(&info.name);
+    if violations.is_empty() || matches!(&*info.verb, "list" | "watch") {
         return Ok(());
     }
-    Err(Status::bad_request(format!("Name parameter invalid: {}: {}", go::quote(&info.name), faults.join(";"))))
+    Err(Status::bad_request(format!("Name parameter invalid: {}: {}", go::quote(&info.name), violations.join(";"))))
 }

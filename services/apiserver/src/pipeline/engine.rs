@@ -13,7 +13,7 @@ use trireme_service::health::Health;
 use super::Handler;
 use super::audit::Audit;
 use super::limit::Limits;
-use super::startup::Roles;
+use super::startup::RolesReady;
 use crate::admission;
 use crate::auth::{Authenticator, Authorizer};
 use crate::cache::{Cache, CacheReader};
@@ -41,7 +41,7 @@ pub(crate) struct Inner {
     /// The watch cache as exposed to other components.
     pub(crate) reader: CacheReader,
     /// Read indexes.
-    pub(crate) reads: ReadIndex,
+    pub(crate) read_index: ReadIndex,
     /// The configuration for encryption at rest.
     pub(crate) encryption: Encryption,
     /// Leases of Events.
@@ -49,7 +49,7 @@ pub(crate) struct Inner {
     /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
     /// The minimum duration of a watch that sets no timeout.
-    pub(crate) min_watch: Duration,
+    pub(crate) min_watch_timeout: Duration,
     /// The default request timeout.
     pub(crate) request_timeout: Duration,
     /// The limits on concurrent requests.
@@ -65,12 +65,12 @@ pub(crate) struct Inner {
     /// When the server started, and for how long `/livez` treats post-start hooks as complete.
     pub(super) started: Instant,
     pub(super) livez_grace: Duration,
-    pub(super) roles: Roles,
-    parts: OnceLock<Parts>,
+    pub(super) roles: RolesReady,
+    components: OnceLock<Components>,
 }
 
 /// The components that are built on stored objects and called by the engine. Set once, before the listeners open.
-pub(crate) struct Parts {
+pub(crate) struct Components {
     /// Authenticates requests.
     pub(crate) authenticator: Authenticator,
     /// Authorizes requests.
@@ -96,7 +96,7 @@ pub(crate) struct EngineConfig {
     /// The watch cache.
     pub(crate) cache: Cache,
     /// Read indexes.
-    pub(crate) reads: ReadIndex,
+    pub(crate) read_index: ReadIndex,
     /// The configuration for encryption at rest.
     pub(crate) encryption: Encryption,
     /// The TTL of Events.
@@ -108,7 +108,7 @@ pub(crate) struct EngineConfig {
     /// The maximum age of a cause that a reaction may join.
     pub(crate) trace_window: Duration,
     /// The minimum duration of a watch that sets no timeout.
-    pub(crate) min_watch: Duration,
+    pub(crate) min_watch_timeout: Duration,
     /// The default request timeout.
     pub(crate) request_timeout: Duration,
     /// The limits on concurrent requests.
@@ -137,47 +137,47 @@ pub(crate) struct Target {
 // === impl Engine ===
 
 impl Engine {
-    /// An engine that still lacks its [`Parts`].
-    pub(crate) fn new(foundation: EngineConfig) -> Self {
-        let reader = CacheReader { cache: foundation.cache.clone(), root: foundation.root.clone() };
+    /// An engine that still lacks its [`Components`].
+    pub(crate) fn new(config: EngineConfig) -> Self {
+        let reader = CacheReader { cache: config.cache.clone(), root: config.root.clone() };
         Self {
             inner: Arc::new(Inner {
-                root: foundation.root,
-                client: foundation.client,
-                cache: foundation.cache,
+                root: config.root,
+                client: config.client,
+                cache: config.cache,
                 reader,
-                reads: foundation.reads,
-                encryption: foundation.encryption,
-                event_leases: Leases::new(foundation.event_ttl, foundation.event_lease_reuse),
-                trace_window: foundation.trace_window,
-                min_watch: foundation.min_watch,
-                request_timeout: foundation.request_timeout,
-                limits: foundation.limits,
-                audit: foundation.audit,
-                health: foundation.health,
-                delete_workers: foundation.delete_workers.max(1),
-                change_feed: foundation.change_feed,
+                read_index: config.read_index,
+                encryption: config.encryption,
+                event_leases: Leases::new(config.event_ttl, config.event_lease_reuse),
+                trace_window: config.trace_window,
+                min_watch_timeout: config.min_watch_timeout,
+                request_timeout: config.request_timeout,
+                limits: config.limits,
+                audit: config.audit,
+                health: config.health,
+                delete_workers: config.delete_workers.max(1),
+                change_feed: config.change_feed,
                 started: Instant::now(),
-                livez_grace: foundation.livez_grace,
-                roles: Roles::default(),
-                parts: OnceLock::new(),
+                livez_grace: config.livez_grace,
+                roles: RolesReady::default(),
+                components: OnceLock::new(),
             }),
         }
     }
 
-    /// Sets the engine's parts. Later calls do nothing.
-    pub(crate) fn install_parts(&self, parts: Parts) {
-        let _ = self.inner.parts.set(parts);
+    /// Sets the engine's components. Later calls do nothing.
+    pub(crate) fn install_components(&self, components: Components) {
+        let _ = self.inner.components.set(components);
     }
 
-    /// Returns the parts, once they are set.
-    pub(crate) fn parts(&self) -> Result<&Parts, Status> {
-        self.inner.parts.get().ok_or_else(|| Status::service_unavailable("the API server is starting"))
+    /// Returns the components, once they are set.
+    pub(crate) fn components(&self) -> Result<&Components, Status> {
+        self.inner.components.get().ok_or_else(|| Status::service_unavailable("the API server is starting"))
     }
 
     /// Whether authentication may read the header with this lowercase name.
     pub(crate) fn reads_header(&self, name: &str) -> bool {
-        self.inner.parts.get().is_some_and(|parts| parts.authenticator.reads(name))
+        self.inner.components.get().is_some_and(|components| components.authenticator.uses_header(name))
     }
 
     /// Resolves a request's target. Returns Kubernetes' 404 if the kind does not exist.
@@ -216,10 +216,10 @@ impl Engine {
 
     /// Waits briefly until the cache has a revision that this server wrote, so that every part of the API server sees
     /// it on the client's next read.
-    pub(crate) async fn settle(&self, revision: i64, context: &Context) {
+    pub(crate) async fn wait_for_cache(&self, revision: i64, context: &Context) {
         const TIMEOUT: Duration = Duration::from_millis(50);
-        let until = context.deadline.min(Instant::now() + TIMEOUT);
-        self.cache.reached(revision, until).await;
+        let deadline = context.deadline.min(Instant::now() + TIMEOUT);
+        self.cache.wait_for_revision(revision, deadline).await;
     }
 }
 
@@ -249,11 +249,11 @@ impl Target {
 /// must not reach anything outside it.
 fn is_in_scope(kind: &Kind, info: &RequestInfo) -> bool {
     if !info.namespace.is_empty() {
-        return kind.namespaced || info.is_own_namespace();
+        return kind.namespaced || info.is_namespace_object();
     }
     // Across namespaces, only the collection can be addressed.
-    let of_collection = matches!(info.verb.as_str(), "list" | "watch" | "create" | "deletecollection");
-    !kind.namespaced || (of_collection && info.parts.len() <= 1)
+    let is_collection_verb = matches!(info.verb.as_str(), "list" | "watch" | "create" | "deletecollection");
+    !kind.namespaced || (is_collection_verb && info.parts.len() <= 1)
 }
 
 /// 405: the resource exists but does not support the method.

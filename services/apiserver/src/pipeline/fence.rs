@@ -1,7 +1,7 @@
 //! Fences a worker's writes: its shard lease must cover the key and still be held.
 //!
-//! Coverage is checked here against the lease record. The store's transaction then compares that record's version, which
-//! proves both.
+//! Coverage is checked here against the lease record. The store's transaction then compares that record's version,
+//! which proves both.
 
 use std::sync::Arc;
 
@@ -34,9 +34,9 @@ impl Engine {
         let annotations = record.summary().annotations.unwrap_or_default();
         // A worker that takes over a shard lease fences on the other worker's Lease, which covers no keys.
         let Some(selector) = annotations.get(SELECTOR) else { return Ok(()) };
-        let keys: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
-        let outside = |what: String| {
-            let reason = format!("shard lease {} covers {keys}, which does not include {what}", fence.claim);
+        let range: Range = selector.parse().map_err(|error| Status::internal(format!("{}: {error}", fence.claim)))?;
+        let outside = |subject: String| {
+            let reason = format!("shard lease {} covers {range}, which does not include {subject}", fence.claim);
             Err(shard_lease_lost(&write.kind.group_resource(), object_name(write), reason))
         };
         let key = fence.key.split_once('/');
@@ -47,8 +47,8 @@ impl Engine {
             }
         }
         match key {
-            Some((namespace, _)) if !keys.holds(namespace) => outside(fence.key.clone()),
-            _ if !keys.holds(shard_key(write)) => outside("the written object".to_owned()),
+            Some((namespace, _)) if !range.contains_key(namespace) => outside(fence.key.clone()),
+            _ if !range.contains_key(shard_key(write)) => outside("the written object".to_owned()),
             _ => Ok(()),
         }
     }
@@ -59,13 +59,13 @@ impl Engine {
             return Ok(None);
         }
         let key = self.shard_lease_key(fence);
-        let named = |record: &Arc<Stored>| record.revision == fence.epoch;
-        if let Some(record) = self.cache.get("leases", &key).filter(named) {
+        let is_at_epoch = |record: &Arc<Stored>| record.revision == fence.epoch;
+        if let Some(record) = self.cache.get("leases", &key).filter(is_at_epoch) {
             return Ok(Some(record));
         }
         let Some(codec) = self.cache.codec("leases") else { return Ok(None) };
         let record = self.read_key(&codec.kind.clone(), &key, context.deadline).await?;
-        Ok(record.map(Arc::new).filter(named))
+        Ok(record.map(Arc::new).filter(is_at_epoch))
     }
 }
 
@@ -74,9 +74,9 @@ impl Engine {
 fn shard_key<'a>(write: &Write<'a>) -> &'a str {
     let resource = write.kind.group_resource();
     match (write.old, write.new) {
-        (Some((_, object)), _) => shard::place(&resource, object),
+        (Some((_, object)), _) => shard::shard_key(&resource, object),
         (None, Some(object)) => {
-            let shard_key = shard::place(&resource, object);
+            let shard_key = shard::shard_key(&resource, object);
             if shard_key == meta::uid(object) { "" } else { shard_key }
         }
         (None, None) => "",
@@ -120,12 +120,12 @@ mod tests {
     #[test]
     fn new_uid_does_not_determine_the_shard() {
         let kind = |plural| Registry::builtin().by_resource("", "v1", plural).unwrap();
-        let at = |kind: &Arc<Kind>, object: &Value| {
+        let shard_key_of = |kind: &Arc<Kind>, object: &Value| {
             shard_key(&Write { kind, key: "", old: None, new: Some(object), linked_writes: &[] }).to_owned()
         };
         let object = json!({"metadata": {"name": "a", "uid": "u"}});
-        assert_eq!(at(&kind("nodes"), &object), "");
-        assert_eq!(at(&kind("namespaces"), &object), "a");
-        assert_eq!(at(&kind("pods"), &json!({"metadata": {"name": "p", "namespace": "n", "uid": "u"}})), "n");
+        assert_eq!(shard_key_of(&kind("nodes"), &object), "");
+        assert_eq!(shard_key_of(&kind("namespaces"), &object), "a");
+        assert_eq!(shard_key_of(&kind("pods"), &json!({"metadata": {"name": "p", "namespace": "n", "uid": "u"}})), "n");
     }
 }

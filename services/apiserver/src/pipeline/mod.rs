@@ -1,8 +1,8 @@
 //! The request pipeline, shared by REST and gRPC.
 //!
 //! A listener turns its input into a [`Request`](crate::contract::Request). The pipeline authenticates, authorizes,
-//! decodes, mutates, validates, admits, persists and audits it, and the listener encodes the [`ApiResponse`]. Nothing here
-//! depends on HTTP or gRPC.
+//! decodes, mutates, validates, admits, persists and audits it, and the listener encodes the [`ApiResponse`]. Nothing
+//! here depends on HTTP or gRPC.
 
 mod apply;
 pub(crate) mod audit;
@@ -13,15 +13,13 @@ mod converted_selection;
 mod corrupt;
 mod create;
 mod delete;
-mod deletion;
+mod deletion_plan;
 mod dispatch;
 pub(crate) mod engine;
-mod exchange;
 mod fence;
-mod grace;
 pub(crate) mod limit;
-mod listed;
-mod measure;
+mod list_response;
+mod livez_grace;
 mod mutation;
 mod objects;
 mod offload;
@@ -29,6 +27,8 @@ mod ownership;
 mod patch;
 mod persist;
 mod read;
+mod request_metrics;
+mod response;
 mod scale;
 mod serve;
 mod stages;
@@ -37,16 +37,16 @@ mod trace;
 mod update;
 mod versions;
 mod watch;
-mod writing;
+mod write_op;
 
 pub(crate) use delete::check_preconditions;
 pub(crate) use engine::Engine;
-pub(crate) use exchange::{ApiResponse, Handler, ObjectBody, ObjectResponse};
 pub(crate) use mutation::{dedup_owners, match_namespace, response_object};
 pub(crate) use ownership::track_unstored;
 pub use patch::apply_patch;
 pub(crate) use read::ListResponse;
-pub(crate) use serve::Served;
-pub(crate) use stages::PANICKED;
+pub(crate) use response::{ApiResponse, Handler, ObjectBody, ObjectResponse};
+pub(crate) use serve::Completion;
+pub(crate) use stages::PANIC_MESSAGE;
 pub(crate) use update::precondition_failed;
 pub(crate) use watch::{WatchItem, Watcher};

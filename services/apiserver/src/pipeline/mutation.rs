@@ -40,40 +40,44 @@ pub(crate) fn for_validation<'a>(
     object: &'a Value,
 ) -> Cow<'a, Value> {
     // The API server's own writes are not the request's object, and a status update applies to the existing object.
-    if admit == Admit::No || subresource == "status" { Cow::Borrowed(object) } else { context.as_sent(object) }
+    if admit == Admit::No || subresource == "status" {
+        Cow::Borrowed(object)
+    } else {
+        context.with_empty_fields(object)
+    }
 }
 
-/// Removes duplicate owner references, with a warning. `admitted` is whether admission has already run.
-pub(crate) fn dedup_owners(context: &Context, object: &mut Value, admitted: bool) {
+/// Removes duplicate owner references, with a warning. `after_admission` is whether admission has already run.
+pub(crate) fn dedup_owners(context: &Context, object: &mut Value, after_admission: bool) {
     let owners = object.pointer_mut("/metadata/ownerReferences").and_then(Value::as_array_mut);
     // A single owner cannot be a duplicate, and few objects have more.
     let Some(owners) = owners.filter(|owners| owners.len() > 1) else { return };
-    let (mut seen, mut twice) = (HashSet::with_capacity(owners.len()), Vec::new());
+    let (mut seen, mut duplicates) = (HashSet::with_capacity(owners.len()), Vec::new());
     owners.retain(|owner| {
         let is_new = seen.insert(owner.clone());
         if !is_new {
-            twice.push(owner["uid"].as_str().unwrap_or_default().to_owned());
+            duplicates.push(owner["uid"].as_str().unwrap_or_default().to_owned());
         }
         is_new
     });
-    if twice.is_empty() {
+    if duplicates.is_empty() {
         return;
     }
-    let when = if admitted { " after mutating admission happens" } else { "" };
+    let when = if after_admission { " after mutating admission happens" } else { "" };
     context.warn(format!(
         ".metadata.ownerReferences contains duplicate entries{when}; API server dedups owner references in 1.20+, and \
          may reject such requests as early as 1.24; please fix your requests; duplicate UID(s) observed: {}",
-        twice.join(", ")
+        duplicates.join(", ")
     ));
 }
 
 /// Checks that the object's namespace matches the request's.
 pub(crate) fn match_namespace(object: &mut Value, namespace: &str) -> Result<(), Status> {
-    let own = meta::namespace(object);
-    if own == namespace {
+    let object_namespace = meta::namespace(object);
+    if object_namespace == namespace {
         return Ok(());
     }
-    if own.is_empty() {
+    if object_namespace.is_empty() {
         meta::set_namespace(object, namespace);
     } else if namespace.is_empty() {
         if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
@@ -91,7 +95,7 @@ pub(crate) fn from_stored(kind: &Kind, api_version: &str, value: Value) -> Value
     if kind.api_version() == api_version {
         return value;
     }
-    conversion::downgraded(kind, value)
+    conversion::downgrade(kind, value)
 }
 
 /// Returns the old object of a write in the storage version. Usually that is the requested version, which is already

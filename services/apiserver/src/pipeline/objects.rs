@@ -19,13 +19,13 @@ use crate::input::delete_options::DeleteOptions;
 use crate::input::options::{ListOptions, WriteOptions};
 
 /// A change computed by a closure.
-struct With<'c, 'k> {
+struct ClosureChange<'c, 'k> {
     change: &'c mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
     kind: &'k Kind,
 }
 
 #[async_trait]
-impl Change for With<'_, '_> {
+impl Change for ClosureChange<'_, '_> {
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status> {
         let mut new = old.cloned().unwrap_or_default();
         (self.change)(&mut new)?;
@@ -35,8 +35,8 @@ impl Change for With<'_, '_> {
 }
 
 /// The API server owns the fields that it writes in its own name.
-fn own_options(in_own_name: bool) -> WriteOptions {
-    let field_manager = if in_own_name { "kube-apiserver".to_owned() } else { String::new() };
+fn write_options(as_apiserver: bool) -> WriteOptions {
+    let field_manager = if as_apiserver { "kube-apiserver".to_owned() } else { String::new() };
     WriteOptions { field_manager, ..WriteOptions::default() }
 }
 
@@ -67,8 +67,8 @@ impl Objects for Engine {
         let (mut object, _) = kind.decode(object, Strictness::Ignore)?;
         kind.default(&mut object);
         let target = target_of(kind, namespace, "");
-        let created = self.create_object(context, &target, object, &own_options(context.internal), Admit::No).await?;
-        self.stored(kind, created)
+        let created = self.create_object(context, &target, object, &write_options(context.internal), Admit::No).await?;
+        self.body_to_stored(kind, created)
     }
 
     async fn update(
@@ -80,12 +80,12 @@ impl Objects for Engine {
         subresource: &str,
         change: &mut (dyn for<'v> FnMut(&'v mut Value) -> Result<(), Status> + Send),
     ) -> Result<Arc<Stored>, Status> {
-        let mut change = With { change, kind };
+        let mut change = ClosureChange { change, kind };
         let target = target_of(kind, namespace, name);
-        let options = own_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
+        let options = write_options(context.internal || (subresource == "status" && kind.rules.keeps_account));
         let Updated { object, .. } =
             self.update_object(context, &target, subresource, &mut change, &options, Admit::No).await?;
-        self.stored(kind, object)
+        self.body_to_stored(kind, object)
     }
 
     async fn delete(
@@ -100,7 +100,7 @@ impl Objects for Engine {
         let (deleted, _) = self.delete_object(context, &target_of(kind, namespace, name), &options, Admit::No).await?;
         Ok(match deleted {
             Deleted::Object(body) => body.value(),
-            Deleted::Gone(status) => serde_json::to_value(*status).unwrap_or_default(),
+            Deleted::Status(status) => serde_json::to_value(*status).unwrap_or_default(),
         })
     }
 
@@ -110,13 +110,13 @@ impl Objects for Engine {
 }
 
 impl Engine {
-    fn stored(&self, kind: &Arc<Kind>, body: ObjectBody) -> Result<Arc<Stored>, Status> {
+    fn body_to_stored(&self, kind: &Arc<Kind>, body: ObjectBody) -> Result<Arc<Stored>, Status> {
         match body {
             ObjectBody::Stored(stored) => Ok(stored),
             ObjectBody::Value(value) => {
                 let key = self.key(kind, meta::namespace(&value), meta::name(&value));
                 let revision = i64::try_from(meta::revision(&value)).unwrap_or(0);
-                Ok(Arc::new(self.codec(kind)?.make(&key, &value, revision, None)))
+                Ok(Arc::new(self.codec(kind)?.build(&key, &value, revision, None)))
             }
         }
     }

@@ -1,7 +1,8 @@
 //! Runs costly writes on their own threads.
 //!
-//! Decoding, validation and CEL do not yield, so on an I/O thread they would delay all its connections, `/livez` included.
-//! Small writes of built-in kinds stay there, because changing threads would cost them more than the work does.
+//! Decoding, validation and CEL do not yield, so on an I/O thread they would delay all its connections, `/livez`
+//! included. Small writes of built-in kinds stay there, because changing threads would cost them more than the work
+//! does.
 
 use std::panic::resume_unwind;
 use std::sync::{Arc, LazyLock};
@@ -16,7 +17,7 @@ use super::engine::Engine;
 use crate::contract::{Context, Request};
 
 /// The size above which an object is costly to write.
-const LARGE: usize = 64 << 10;
+const LARGE_OBJECT_BYTES: usize = 64 << 10;
 
 /// One thread per core, which also bounds how many large bodies are being parsed at a time.
 static WORKERS: LazyLock<std::io::Result<Runtime>> =
@@ -35,11 +36,11 @@ impl Engine {
         let stored_is_large = || {
             let namespace = if kind.namespaced { info.namespace.as_str() } else { "" };
             let stored = self.cache.get(&kind.storage, &self.key(&kind, namespace, &info.name));
-            stored.is_some_and(|stored| stored.body.len() > LARGE)
+            stored.is_some_and(|stored| stored.body.len() > LARGE_OBJECT_BYTES)
         };
         kind.custom.is_some()
             || info.group == "apiextensions.k8s.io"
-            || request.body.len() > LARGE
+            || request.body.len() > LARGE_OBJECT_BYTES
             || (!info.name.is_empty() && stored_is_large())
     }
 

@@ -4,20 +4,20 @@ use serde_json::Value;
 use trireme_kinds::Kind;
 use trireme_machinery::meta;
 use trireme_machinery::ownership::{
-    self, Author, Conflict, ConversionError, OneVersion, Refusal, Set, Version, Versions,
+    self, ApplyError, Author, Conflict, ConversionError, OneVersion, Set, Version, Versions,
 };
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::{Cause, Reason, Status, cause};
 
 use super::engine::Engine;
 use crate::contract::{Context, Request};
-use crate::conversion::is_by_webhook;
+use crate::conversion::uses_webhook;
 use crate::input::options::WriteOptions;
 
 /// The maximum length of a field manager's name.
-const MAX_NAME: usize = 128;
+const MAX_MANAGER_LEN: usize = 128;
 /// The manager name of a client that provides none.
-const UNKNOWN: &str = "unknown";
+const UNKNOWN_MANAGER: &str = "unknown";
 
 /// Tracks field ownership for one write.
 pub(super) struct FieldManager<'a> {
@@ -35,7 +35,7 @@ impl FieldManager<'_> {
     /// Records field ownership in `new`, unless it is already recorded. `old` is the previous object, or `None` for a
     /// create.
     pub(super) async fn track(&self, old: Option<&Value>, new: &mut Value) {
-        if self.options.owned {
+        if self.options.is_apply {
             return;
         }
         let (version, name) = (version(self.kind, self.subresource), self.name());
@@ -46,55 +46,55 @@ impl FieldManager<'_> {
         }
     }
 
-    /// Returns the result of applying `wanted` to `live`.
-    pub(super) async fn apply(&self, live: &Value, wanted: &Value) -> Result<Value, Status> {
+    /// Returns the result of applying `desired` to `live`.
+    pub(super) async fn apply(&self, live: &Value, desired: &Value) -> Result<Value, Status> {
         let (version, name) = (version(self.kind, self.subresource), self.name());
-        let applied = self.author(&version, &name).apply(self, live, wanted, self.options.force).await;
+        let applied = self.author(&version, &name).apply(self, live, desired, self.options.force).await;
         applied.map_err(|rejection| match rejection {
-            Refusal::Misfit(errors) => {
-                let (namespace, name, gvk) = (meta::namespace(wanted), meta::name(wanted), self.kind.gvk());
-                let reason = ownership::told(&errors);
+            ApplyError::Misfit(errors) => {
+                let (namespace, name, gvk) = (meta::namespace(desired), meta::name(desired), self.kind.gvk());
+                let reason = ownership::format_violations(&errors);
                 let message = format!("failed to create typed patch object ({namespace}/{name}; {gvk}): {reason}");
                 Status::failure(500, Reason::Unknown, message)
             }
-            Refusal::Conflict(conflicts) => conflict(&conflicts),
-            Refusal::Conversion(reason) => Status::failure(500, Reason::Unknown, reason.to_string()),
+            ApplyError::Conflict(conflicts) => conflict_status(&conflicts),
+            ApplyError::Conversion(reason) => Status::failure(500, Reason::Unknown, reason.to_string()),
         })
     }
 
     fn name(&self) -> String {
-        manager(&self.options.field_manager, &self.context.user_agent)
+        manager_name(&self.options.field_manager, &self.context.user_agent)
     }
 
     fn author<'b>(&'b self, version: &'b Version, manager: &'b str) -> Author<'b> {
         Author { version, manager, subresource: self.subresource, now: self.context.now }
     }
 
-    async fn converted(&self, object: Value, from: &str, to: &str) -> Result<Value, Status> {
-        let from = self.engine.kind_in(self.kind, from).ok_or_else(Status::unknown_resource)?;
-        let to = self.engine.kind_in(self.kind, to).ok_or_else(Status::unknown_resource)?;
+    async fn convert_version(&self, object: Value, from: &str, to: &str) -> Result<Value, Status> {
+        let from = self.engine.kind_in_version(self.kind, from).ok_or_else(Status::unknown_resource)?;
+        let to = self.engine.kind_in_version(self.kind, to).ok_or_else(Status::unknown_resource)?;
         // Conversion needs a decoded object, and a merged or pruned one is not decoded yet.
         let (object, _) = from.restore(object, Strictness::Ignore)?;
-        self.engine.parts()?.converter.convert(&from, &to, object).await
+        self.engine.components()?.converter.convert(&from, &to, object).await
     }
 }
 
 impl Versions for FieldManager<'_> {
     fn find(&self, api_version: &str) -> Option<Version> {
-        self.engine.kind_in(self.kind, api_version).map(|kind| version(&kind, self.subresource))
+        self.engine.kind_in_version(self.kind, api_version).map(|kind| version(&kind, self.subresource))
     }
 
     fn share_paths(&self) -> bool {
-        self.kind.custom.is_some() && !is_by_webhook(self.kind)
+        self.kind.custom.is_some() && !uses_webhook(self.kind)
     }
 
     async fn convert(&self, object: Value, from: &str, to: &str) -> Result<Value, ConversionError> {
-        self.converted(object, from, to).await.map_err(|status| ConversionError(status.message))
+        self.convert_version(object, from, to).await.map_err(|status| ConversionError(status.message))
     }
 }
 
 /// 409, with every field that another manager owns.
-fn conflict(conflicts: &[Conflict]) -> Status {
+fn conflict_status(conflicts: &[Conflict]) -> Status {
     let cause = |conflict: &Conflict| Cause {
         reason: cause::FIELD_MANAGER_CONFLICT.to_owned(),
         message: format!("conflict with {}", conflict.manager),
@@ -104,9 +104,9 @@ fn conflict(conflicts: &[Conflict]) -> Status {
         [only] => format!("Apply failed with 1 conflict: conflict with {}: {}", only.manager, only.field),
         several => {
             let mut lines = Vec::new();
-            for of_one in several.chunk_by(|a, b| a.manager == b.manager) {
-                lines.extend(of_one.first().map(|first| format!("conflicts with {}:", first.manager)));
-                lines.extend(of_one.iter().map(|conflict| format!("- {}", conflict.field)));
+            for group in several.chunk_by(|a, b| a.manager == b.manager) {
+                lines.extend(group.first().map(|first| format!("conflicts with {}:", first.manager)));
+                lines.extend(group.iter().map(|conflict| format!("- {}", conflict.field)));
             }
             format!("Apply failed with {} conflicts: {}", several.len(), lines.join("\n"))
         }
@@ -121,7 +121,7 @@ fn version(kind: &Kind, subresource: &str) -> Version {
         schema: kind.schema.clone(),
         ty: kind.ty,
         evolves: kind.custom.is_some(),
-        ignored: ignored(kind, subresource),
+        ignored: ignored_fields(kind, subresource),
     }
 }
 
@@ -133,24 +133,24 @@ pub(crate) async fn track_unstored(
     request: &Request,
 ) -> Result<(), Status> {
     let options = WriteOptions::read(request, "CreateOptions")?;
-    let (version, manager) = (version(kind, ""), manager(&options.field_manager, &context.user_agent));
+    let (version, manager) = (version(kind, ""), manager_name(&options.field_manager, &context.user_agent));
     let author = Author { version: &version, manager: &manager, subresource: "", now: context.now };
     author.update(&OneVersion, &version.empty(), object).await;
     Ok(())
 }
 
 /// The manager name that the client specified, or else the first part of its user agent.
-fn manager(given: &str, user_agent: &str) -> String {
-    if !given.is_empty() {
-        return given.to_owned();
+fn manager_name(specified: &str, user_agent: &str) -> String {
+    if !specified.is_empty() {
+        return specified.to_owned();
     }
     let first = user_agent.split('/').next().unwrap_or_default();
-    let name: String = first.chars().filter(|c| !c.is_control()).take(MAX_NAME).collect();
-    if name.is_empty() { UNKNOWN.to_owned() } else { name }
+    let name: String = first.chars().filter(|c| !c.is_control()).take(MAX_MANAGER_LEN).collect();
+    if name.is_empty() { UNKNOWN_MANAGER.to_owned() } else { name }
 }
 
 /// The fields that a write cannot change: the object's status, or everything but the status.
-fn ignored(kind: &Kind, subresource: &str) -> Set {
+fn ignored_fields(kind: &Kind, subresource: &str) -> Set {
     Set::of(kind.reset_fields(subresource))
 }
 
@@ -197,10 +197,10 @@ mod tests {
 
     /// Upstream's rule: a manager that takes fields gets a new timestamp, and keeps the fields it already owned.
     #[test]
-    fn a_heartbeat_changes_the_time_of_its_manager_and_nothing_else() {
+    fn heartbeat_updates_only_its_managers_timestamp() {
         let kind = Registry::builtin().by_resource("", "v1", "nodes").unwrap();
         let ready = json!({".": {}, "f:lastHeartbeatTime": {}, "f:status": {}, "f:type": {}});
-        let managers = |time: &str| {
+        let managed_fields = |time: &str| {
             json!([
                 {"manager": "kubectl", "operation": "Update", "apiVersion": "v1", "time": "2026-01-01T00:00:00Z",
                  "fieldsType": "FieldsV1", "fieldsV1": {"f:metadata": {"f:labels": {".": {}, "f:a": {}}}}},
@@ -208,20 +208,20 @@ mod tests {
                  "fieldsType": "FieldsV1", "fieldsV1": {"f:status": {"f:conditions": {"k:{\"type\":\"Ready\"}": ready}}}},
             ])
         };
-        let condition = |beat: &str| json!([{"type": "Ready", "status": "True", "lastHeartbeatTime": beat}]);
+        let condition = |heartbeat: &str| json!([{"type": "Ready", "status": "True", "lastHeartbeatTime": heartbeat}]);
         let old = json!({
-            "metadata": {"name": "n", "uid": "u", "labels": {"a": "b"}, "managedFields": managers("2026-01-02T00:00:00Z")},
+            "metadata": {"name": "n", "uid": "u", "labels": {"a": "b"}, "managedFields": managed_fields("2026-01-02T00:00:00Z")},
             "status": {"conditions": condition("2026-01-02T00:00:00Z")},
         });
         let mut new = old.clone();
         new["status"]["conditions"] = condition("2026-01-03T00:00:00Z");
         write(&kind, "kubelet", "status", &old, &mut new);
-        assert_eq!(new["metadata"]["managedFields"], managers("2026-01-03T00:00:00Z"));
+        assert_eq!(new["metadata"]["managedFields"], managed_fields("2026-01-03T00:00:00Z"));
     }
 
     /// The type is atomic, except in this field.
     #[test]
-    fn a_volumes_claim_is_owned_field_by_field() {
+    fn claim_ref_ownership_is_granular() {
         let kind = Registry::builtin().by_resource("", "v1", "persistentvolumes").unwrap();
         let mut volume = json!({"metadata": {"name": "v"}, "spec": {"claimRef": {"name": "c"}}});
         write(&kind, "a", "", &zero::zero(&kind.schema, kind.ty), &mut volume);
@@ -231,21 +231,21 @@ mod tests {
 
     /// Matches behavior recorded from Kubernetes.
     #[test]
-    fn an_account_with_a_nameless_secret_has_no_managers() {
+    fn service_account_with_unnamed_secret_has_no_managed_fields() {
         let kind = Registry::builtin().by_resource("", "v1", "serviceaccounts").unwrap();
-        let managed = |secret: Value| {
+        let has_managed_fields = |secret: Value| {
             let mut account = json!({"metadata": {"name": "a"}, "secrets": [secret]});
             write(&kind, "a", "", &zero::zero(&kind.schema, kind.ty), &mut account);
             account["metadata"].get("managedFields").is_some()
         };
-        assert!(managed(json!({"name": "s"})));
-        assert!(!managed(json!({"kind": "Secret"})));
+        assert!(has_managed_fields(json!({"name": "s"})));
+        assert!(!has_managed_fields(json!({"kind": "Secret"})));
     }
 
     #[test]
     fn manager_name_defaults_to_the_user_agent() {
-        assert_eq!(manager("me", "kubectl/v1.37"), "me");
-        assert_eq!(manager("", "kubectl/v1.37 (linux)"), "kubectl");
-        assert_eq!(manager("", ""), "unknown");
+        assert_eq!(manager_name("me", "kubectl/v1.37"), "me");
+        assert_eq!(manager_name("", "kubectl/v1.37 (linux)"), "kubectl");
+        assert_eq!(manager_name("", ""), "unknown");
     }
 }

@@ -15,18 +15,19 @@ use trireme_machinery::status::{Details, Reason, Status};
 use super::apply;
 use super::update::Change;
 use crate::contract::{Context, Request};
-use crate::input::options::{Validation, WriteOptions, media_type};
-use crate::input::text::{self, Text};
-use crate::input::{decode, extent};
+use crate::input::options::{FieldValidation, WriteOptions, media_type};
+use crate::input::text::{self, OrderedJson};
+use crate::input::{decode, limits};
 
 const STRATEGIC: &str = "application/strategic-merge-patch+json";
 /// The accepted content types of patches.
-const ACCEPTED: [&str; 4] = ["application/json-patch+json", "application/merge-patch+json", STRATEGIC, apply::FORM];
+const ACCEPTED_MEDIA_TYPES: [&str; 4] =
+    ["application/json-patch+json", "application/merge-patch+json", STRATEGIC, apply::APPLY_MEDIA_TYPE];
 
 /// The prefix of errors about a JSON patch's operations.
-const OPERATIONS: &str = "json patch ";
+const JSON_PATCH_PREFIX: &str = "json patch ";
 
-enum Form {
+enum PatchType {
     Json(patch::json::Patch),
     Merge,
     Strategic,
@@ -36,7 +37,7 @@ enum Form {
 pub(crate) struct Patch<'a> {
     context: &'a Context,
     kind: &'a Kind,
-    form: Form,
+    patch_type: PatchType,
     body: Value,
     /// The original body. The patched object in error messages follows its field order.
     text: Bytes,
@@ -52,29 +53,30 @@ pub(crate) struct Patch<'a> {
 impl<'a> Patch<'a> {
     /// Reads the patch in a request's body.
     pub(crate) fn read(context: &'a Context, kind: &'a Kind, request: &Request) -> Result<Self, Status> {
-        let form = media_type(&request.content_type);
-        if !ACCEPTED.contains(&form) {
-            return Err(unknown_form());
+        let patch_type = media_type(&request.content_type);
+        if !ACCEPTED_MEDIA_TYPES.contains(&patch_type) {
+            return Err(unsupported_patch_type());
         }
         let options = WriteOptions::read(request, "PatchOptions")?;
         let parsed =
             codec::parse(Format::Json, &request.body).map_err(|_| Status::bad_request("invalid JSON patch"))?;
         let mut strict_errors = parsed.duplicates;
-        let form = match form {
+        let patch_type = match patch_type {
             "application/json-patch+json" => {
                 let decoded = patch::json::Patch::decode(&parsed.value).map_err(|error| patch::status(&error))?;
-                let unknown = decoded.complaints.iter().map(|text| text.trim_start_matches(OPERATIONS).to_owned());
-                strict_errors = text::in_order(&request.body, strict_errors, unknown.collect());
-                strict_errors.iter_mut().for_each(|complaint| complaint.insert_str(0, OPERATIONS));
-                Form::Json(decoded)
+                let unknown =
+                    decoded.complaints.iter().map(|text| text.trim_start_matches(JSON_PATCH_PREFIX).to_owned());
+                strict_errors = text::sort_errors(&request.body, strict_errors, unknown.collect());
+                strict_errors.iter_mut().for_each(|error| error.insert_str(0, JSON_PATCH_PREFIX));
+                PatchType::Json(decoded)
             }
-            "application/merge-patch+json" => Form::Merge,
-            _ => Form::Strategic,
+            "application/merge-patch+json" => PatchType::Merge,
+            _ => PatchType::Strategic,
         };
         Ok(Self {
             context,
             kind,
-            form,
+            patch_type,
             body: parsed.value,
             text: request.body.clone(),
             too_deep: parsed.too_deep,
@@ -83,95 +85,97 @@ impl<'a> Patch<'a> {
         })
     }
 
-    fn patched(&self, old: &Value) -> Result<Value, Status> {
-        let patched = match &self.form {
-            Form::Json(patch) => patch.apply(old),
-            Form::Merge => patch::merge::apply(old, &self.body),
-            Form::Strategic => patch::strategic::apply(old, &self.body, &self.kind.schema, self.kind.ty),
+    fn apply_raw(&self, old: &Value) -> Result<Value, Status> {
+        let patched = match &self.patch_type {
+            PatchType::Json(patch) => patch.apply(old),
+            PatchType::Merge => patch::merge::apply(old, &self.body),
+            PatchType::Strategic => patch::strategic::apply(old, &self.body, &self.kind.schema, self.kind.ty),
         };
         patched.map_err(|error| patch::status(&error))
     }
 
     /// The patched object, decoded and defaulted.
-    fn applied(&self, old: &Value) -> Result<Value, Status> {
-        let mut patched = self.patched(old)?;
-        extent::check(&patched, Some(old))?;
-        if matches!(self.form, Form::Strategic) {
+    fn apply_and_decode(&self, old: &Value) -> Result<Value, Status> {
+        let mut patched = self.apply_raw(old)?;
+        limits::check(&patched, Some(old))?;
+        if matches!(self.patch_type, PatchType::Strategic) {
             // Such a patch applies to the object's fields, which do not include its kind.
             trireme_machinery::meta::set_gvk(&mut patched, &self.kind.gvk());
         }
         if let (Some(kind), Some(api_version)) = (patched["kind"].as_str(), patched["apiVersion"].as_str())
             && (kind != self.kind.kind || api_version != self.kind.api_version())
         {
-            let reason = decode::wrong_type(self.kind, api_version, kind, "pkg/runtime/scheme.go:111");
-            return Err(self.rejected(old, &reason, || self.again(old)));
+            let reason = decode::wrong_type_message(self.kind, api_version, kind, "pkg/runtime/scheme.go:111");
+            return Err(self.invalid_patch(old, &reason, || self.recompute(old)));
         }
-        decode::keep_reset(self.kind, &mut patched);
-        let empties = Empties::of(self.kind, &patched);
-        let decode = if matches!(self.form, Form::Strategic) { decode::restore } else { decode::decode };
+        decode::preserve_managed_fields_reset(self.kind, &mut patched);
+        let empty_fields = Empties::of(self.kind, &patched);
+        let decode = if matches!(self.patch_type, PatchType::Strategic) { decode::restore } else { decode::decode };
         let (mut value, unknown) = match decode(self.kind, patched, self.options.validation.strictness()) {
             Ok(decoded) => decoded,
             Err(status) => {
-                let start = format!(
+                let prefix = format!(
                     "{} in version \"{}\" cannot be handled as a {}: ",
                     self.kind.kind, self.kind.version, self.kind.kind
                 );
-                let reason = status.message.strip_prefix(&start).unwrap_or(&status.message);
-                return Err(self.rejected(old, reason, || self.again(old)));
+                let reason = status.message.strip_prefix(&prefix).unwrap_or(&status.message);
+                return Err(self.invalid_patch(old, reason, || self.recompute(old)));
             }
         };
-        if self.too_deep && decode::is_cut_off(&value) {
-            return Err(self.rejected(old, decode::TOO_DEEP, || Value::Null));
+        if self.too_deep && decode::is_truncated(&value) {
+            return Err(self.invalid_patch(old, decode::TOO_DEEP, || Value::Null));
         }
-        let unknown = self.in_order(old, unknown);
+        let unknown = self.sort_unknown_fields(old, unknown);
         let strict_errors: Vec<String> = self.strict_errors.iter().cloned().chain(unknown).collect();
         match self.options.validation {
-            Validation::Strict if !strict_errors.is_empty() => {
-                return Err(self.rejected(old, &codec::strict_error(&strict_errors), || self.again(old)));
+            FieldValidation::Strict if !strict_errors.is_empty() => {
+                return Err(self.invalid_patch(old, &codec::strict_error(&strict_errors), || self.recompute(old)));
             }
-            Validation::Warn => strict_errors.into_iter().for_each(|text| self.context.warn(text)),
-            Validation::Strict | Validation::Ignore => {}
+            FieldValidation::Warn => strict_errors.into_iter().for_each(|text| self.context.warn(text)),
+            FieldValidation::Strict | FieldValidation::Ignore => {}
         }
-        decode::complete(self.context, self.kind, &mut value, empties);
+        decode::apply_defaults(self.context, self.kind, &mut value, empty_fields);
         Ok(value)
     }
 
     /// Recomputes the patched object for an error message, so that successful patches need not keep a copy.
-    fn again(&self, old: &Value) -> Value {
-        self.patched(old).unwrap_or_default()
+    fn recompute(&self, old: &Value) -> Value {
+        self.apply_raw(old).unwrap_or_default()
     }
 
     /// The error for an invalid result of patching `old`. The message shows `patched` if upstream's text cannot be
     /// reproduced.
-    fn rejected(&self, old: &Value, reason: &str, patched: impl FnOnce() -> Value) -> Status {
-        let rendered = match self.form {
-            Form::Strategic => go::sprint(&self.body),
-            Form::Json(_) | Form::Merge => self.render(old).map_or_else(|| go::json(&patched()), |text| text.json()),
+    fn invalid_patch(&self, old: &Value, reason: &str, patched: impl FnOnce() -> Value) -> Status {
+        let rendered = match self.patch_type {
+            PatchType::Strategic => go::sprint(&self.body),
+            PatchType::Json(_) | PatchType::Merge => {
+                self.render(old).map_or_else(|| go::json(&patched()), |text| text.to_json())
+            }
         };
         let error = field::invalid(&Path::new("patch"), &rendered, reason);
         Status::invalid(&GroupVersionKind::default(), "", vec![error])
     }
 
     /// The patched object as upstream would serialize it.
-    fn render(&self, old: &Value) -> Option<Text> {
-        let patch = Text::read(&self.text)?;
-        let old = Text::of(old, &self.kind.schema, Some(self.kind.ty));
-        if matches!(self.form, Form::Merge) { Some(old.merged(patch)) } else { old.patched(&patch) }
+    fn render(&self, old: &Value) -> Option<OrderedJson> {
+        let patch = OrderedJson::parse(&self.text)?;
+        let old = OrderedJson::from_value(old, &self.kind.schema, Some(self.kind.ty));
+        if matches!(self.patch_type, PatchType::Merge) { Some(old.merged(patch)) } else { old.patched(&patch) }
     }
 
     /// Sorts unknown fields into the order in which upstream reports them.
-    fn in_order(&self, old: &Value, mut unknown: Vec<String>) -> Vec<String> {
+    fn sort_unknown_fields(&self, old: &Value, mut unknown: Vec<String>) -> Vec<String> {
         if unknown.len() < 2 {
             return unknown;
         }
-        match self.form {
+        match self.patch_type {
             // The object is patched as a map, whose fields are reported in sorted order.
-            Form::Strategic => {
+            PatchType::Strategic => {
                 unknown.sort();
                 unknown
             }
-            Form::Json(_) | Form::Merge => match self.render(old) {
-                Some(text) => text.in_order(Vec::new(), unknown),
+            PatchType::Json(_) | PatchType::Merge => match self.render(old) {
+                Some(text) => text.sort_errors(Vec::new(), unknown),
                 None => unknown,
             },
         }
@@ -179,31 +183,32 @@ impl<'a> Patch<'a> {
 }
 
 /// A custom resource has no merge keys, so neither it nor its subresources take a strategic merge patch.
-pub(super) fn check_form(kind: &Kind, request: &Request) -> Result<(), Status> {
-    let accepted = ACCEPTED.into_iter().filter(|form| *form != STRATEGIC);
-    if kind.custom.is_none() || accepted.clone().any(|form| form == media_type(&request.content_type)) {
+pub(super) fn check_patch_type(kind: &Kind, request: &Request) -> Result<(), Status> {
+    let accepted = ACCEPTED_MEDIA_TYPES.into_iter().filter(|accepted_type| *accepted_type != STRATEGIC);
+    if kind.custom.is_none() || accepted.clone().any(|accepted_type| accepted_type == media_type(&request.content_type))
+    {
         return Ok(());
     }
     Err(Status::unsupported_media_type(accepted))
 }
 
 /// 415, worded as by upstream's router, which checks the patch type before the body is read.
-fn unknown_form() -> Status {
+fn unsupported_patch_type() -> Status {
     Status::failure(415, Reason::UnsupportedMediaType, "415: Unsupported Media Type").with_details(Details::default())
 }
 
 /// The patch of a request, applied to `old`, an object of `kind`.
 pub fn apply_patch(context: &Context, kind: &Kind, request: &Request, old: &Value) -> Result<Value, Status> {
-    Patch::read(context, kind, request)?.applied(old)
+    Patch::read(context, kind, request)?.apply_and_decode(old)
 }
 
 #[async_trait]
 impl Change for Patch<'_> {
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status> {
-        self.applied(old.ok_or_else(|| Status::internal("patch without an existing object"))?)
+        self.apply_and_decode(old.ok_or_else(|| Status::internal("patch without an existing object"))?)
     }
 
-    fn creates(&self, _kind: &Kind) -> bool {
+    fn can_create(&self, _kind: &Kind) -> bool {
         false
     }
 }

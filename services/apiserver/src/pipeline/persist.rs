@@ -37,22 +37,22 @@ pub(crate) struct Write<'a> {
 }
 
 /// The outcome of a write.
-pub(crate) enum Committed {
+pub(crate) enum CommitOutcome {
     /// The write succeeded. For a delete, this is the last version with the deletion's revision.
     Done(Arc<Stored>),
     /// The object has changed; this is its current version.
-    Moved(Option<Arc<Stored>>),
+    Conflict(Option<Arc<Stored>>),
     /// A linked write's key already exists.
     LinkedKeyExists(String),
 }
 
 /// A write, encoded for the store.
-struct Form {
+struct EncodedWrite {
     codec: codec::Codec,
     /// The new object as JSON; None deletes.
     json: Option<Bytes>,
     /// The object as the cache will hold it, without its revision and cause, if that is known in advance.
-    pending_writes: Option<Arc<Stored>>,
+    pending_object: Option<Arc<Stored>>,
     cause: Option<Cause>,
 }
 
@@ -60,20 +60,22 @@ struct Form {
 
 impl Engine {
     /// Commits a write.
-    pub(crate) async fn commit(&self, context: &Context, write: Write<'_>) -> Result<Committed, Status> {
-        let form = self.form(context, &write)?;
+    pub(crate) async fn commit(&self, context: &Context, write: Write<'_>) -> Result<CommitOutcome, Status> {
+        let encoded = self.encode_write(context, &write)?;
         let encrypt = |json: &Bytes| self.encryption.encrypt(&write.kind.group_resource(), write.key, json.clone());
-        let value = form.json.as_ref().map(encrypt).transpose()?;
-        let transaction = self.transaction(context, &write, value.clone(), form.cause).await?;
-        if let Some((value, object)) = value.zip(form.pending_writes.clone()) {
+        let value = encoded.json.as_ref().map(encrypt).transpose()?;
+        let transaction = self.build_transaction(context, &write, value.clone(), encoded.cause).await?;
+        if let Some((value, object)) = value.zip(encoded.pending_object.clone()) {
             self.cache.announce_write(value, object);
         }
         match self.transact(context, &transaction).await? {
-            Outcome::Written(revision) => self.written(context, &write, &form, revision).await.map(Committed::Done),
-            Outcome::Moved { index: 0, current } => self.moved(context, &write, &form, current).await,
-            Outcome::Moved { index, .. } => {
+            Outcome::Written(revision) => {
+                self.on_written(context, &write, &encoded, revision).await.map(CommitOutcome::Done)
+            }
+            Outcome::Conflict { index: 0, current } => self.on_conflict(context, &write, &encoded, current).await,
+            Outcome::Conflict { index, .. } => {
                 let key = transaction.changes.get(index).map(|change| change.key.clone()).unwrap_or_default();
-                Ok(Committed::LinkedKeyExists(key))
+                Ok(CommitOutcome::LinkedKeyExists(key))
             }
             Outcome::ShardLeaseLost { epoch } => {
                 let fence = context.fence.clone().unwrap_or_default();
@@ -82,21 +84,22 @@ impl Engine {
         }
     }
 
-    fn form(&self, context: &Context, write: &Write<'_>) -> Result<Form, Status> {
+    fn encode_write(&self, context: &Context, write: &Write<'_>) -> Result<EncodedWrite, Status> {
         let cause = self.cause(context, write.old, write.new);
         let codec = self.codec(write.kind)?;
-        let raw_data = revision_data::preserved(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
+        let raw_data =
+            revision_data::text_to_store(context, write.kind, write.old.map(|(stored, _)| stored), write.new);
         let raw_data = raw_data.as_deref().map(|text| (revision_data::DATA, text));
-        let (json, pending_writes) = write.new.map(|new| codec.write(write.key, new, raw_data)).unzip();
+        let (json, pending_object) = write.new.map(|new| codec.write(write.key, new, raw_data)).unzip();
         // Managed fields, defaults and webhooks may have increased the nesting depth.
-        if json.as_ref().is_some_and(|json| !deep::can_be_kept(json)) {
+        if json.as_ref().is_some_and(|json| !deep::is_within_depth_limit(json)) {
             return Err(decode::too_deep());
         }
-        Ok(Form { codec, json, pending_writes: pending_writes.flatten().map(Arc::new), cause })
+        Ok(EncodedWrite { codec, json, pending_object: pending_object.flatten().map(Arc::new), cause })
     }
 
     /// Builds the transaction: the change to this value, its linked writes, and the shard lease that fences it.
-    async fn transaction(
+    async fn build_transaction(
         &self,
         context: &Context,
         write: &Write<'_>,
@@ -104,13 +107,13 @@ impl Engine {
         cause: Option<Cause>,
     ) -> Result<Transaction, Status> {
         let expected = write.old.map_or(0, |(stored, _)| stored.revision);
-        let lease = if write.new.is_some() { self.lease(context, write.kind).await? } else { 0 };
+        let lease = if write.new.is_some() { self.event_lease(context, write.kind).await? } else { 0 };
         let change = Change { key: write.key.to_owned(), expected: Some(expected), value, lease, cause };
-        let mut transaction = Transaction::of(change);
+        let mut transaction = Transaction::new(change);
         for linked_write in write.linked_writes {
-            transaction.changes.push(self.linked_write(context, linked_write, cause.as_ref())?);
+            transaction.changes.push(self.linked_change(context, linked_write, cause.as_ref())?);
         }
-        self.attribute(&mut transaction, context, cause);
+        self.add_author(&mut transaction, context, cause);
         if let Some(fence) = &context.fence {
             self.check_shard(context, fence, write).await?;
             transaction.fence_key = self.shard_lease_key(fence);
@@ -120,29 +123,30 @@ impl Engine {
     }
 
     /// The version that was written.
-    async fn written(
+    async fn on_written(
         &self,
         context: &Context,
         write: &Write<'_>,
-        form: &Form,
+        encoded: &EncodedWrite,
         revision: i64,
     ) -> Result<Arc<Stored>, Status> {
-        context.wrote(revision);
+        context.record_write(revision);
         // A worker sees the write through its watch, and has other keys queued.
         if context.fence.is_none() {
-            self.settle(revision, context).await;
+            self.wait_for_cache(revision, context).await;
         }
         // The cache has it by now, unless the cache lags, the object has changed since, or the store does not keep
         // causes.
         let cached = self.cache.get(&write.kind.storage, write.key);
-        let same = |stored: &Arc<Stored>| stored.revision == revision && stored.cause.is_some() == form.cause.is_some();
-        if let Some(stored) = cached.filter(same) {
+        let is_this_write =
+            |stored: &Arc<Stored>| stored.revision == revision && stored.cause.is_some() == encoded.cause.is_some();
+        if let Some(stored) = cached.filter(is_this_write) {
             return Ok(stored);
         }
-        let cause = form.cause.map(Arc::new);
-        let stored = match (&form.pending_writes, &form.json, write.old) {
+        let cause = encoded.cause.map(Arc::new);
+        let stored = match (&encoded.pending_object, &encoded.json, write.old) {
             (Some(object), ..) => codec::at_revision(object, revision, cause),
-            (None, Some(json), _) => form.codec.read(write.key, json, revision, cause)?,
+            (None, Some(json), _) => encoded.codec.read(write.key, json, revision, cause)?,
             (None, None, Some((last, _))) => codec::at_revision(last, revision, cause),
             (None, None, None) => return Err(Status::internal("delete without an existing object")),
         };
@@ -151,31 +155,31 @@ impl Engine {
 
     /// Handles an object that did not match the expected version. After a create whose response was lost, it may be
     /// this request's own object.
-    async fn moved(
+    async fn on_conflict(
         &self,
         context: &Context,
         write: &Write<'_>,
-        form: &Form,
+        encoded: &EncodedWrite,
         current: Option<Box<KeyValue>>,
-    ) -> Result<Committed, Status> {
-        let created = current.as_ref().map_or(0, |kv| kv.create_revision);
+    ) -> Result<CommitOutcome, Status> {
+        let create_revision = current.as_ref().map_or(0, |kv| kv.create_revision);
         let current = match current {
             Some(kv) => Some(self.decode_stored(write.kind, &kv).await?),
             None => None,
         };
-        let Some(created_object) = own_creation(write, current.as_ref()) else {
-            return Ok(Committed::Moved(current.map(Arc::new)));
+        let Some(created_object) = created_by_this_request(write, current.as_ref()) else {
+            return Ok(CommitOutcome::Conflict(current.map(Arc::new)));
         };
-        context.wrote(created);
-        let stored = form.codec.make(write.key, created_object, created, form.cause.map(Arc::new));
-        self.settle(created, context).await;
-        Ok(Committed::Done(Arc::new(stored)))
+        context.record_write(create_revision);
+        let stored = encoded.codec.build(write.key, created_object, create_revision, encoded.cause.map(Arc::new));
+        self.wait_for_cache(create_revision, context).await;
+        Ok(CommitOutcome::Done(Arc::new(stored)))
     }
 
     /// Runs a transaction as a step of the request.
     pub(super) async fn transact(&self, context: &Context, transaction: &Transaction) -> Result<Outcome, Status> {
         let run = transaction.run(&self.client, context.deadline);
-        let span = context.step("store.txn");
+        let span = context.child_span("store.txn");
         span.attribute("store.changes", transaction.changes.len() as i64);
         let outcome = run.instrument(span.clone()).await;
         match &outcome {
@@ -186,7 +190,7 @@ impl Engine {
         Ok(outcome?)
     }
 
-    fn linked_write(
+    fn linked_change(
         &self,
         context: &Context,
         linked_write: &LinkedWrite,
@@ -208,11 +212,11 @@ impl Engine {
     }
 
     /// Returns the store lease that expires an Event. An update restarts the TTL, as it does upstream.
-    async fn lease(&self, context: &Context, kind: &Kind) -> Result<i64, Status> {
+    async fn event_lease(&self, context: &Context, kind: &Kind) -> Result<i64, Status> {
         if kind.storage != "events" {
             return Ok(0);
         }
-        Ok(self.event_leases.take(&self.client, context.deadline).await?)
+        Ok(self.event_leases.acquire(&self.client, context.deadline).await?)
     }
 
     /// Decodes a value returned by the store.
@@ -223,7 +227,7 @@ impl Engine {
     /// Decodes a value, for callers that must distinguish errors in the value itself.
     pub(super) async fn decode_with(&self, codec: &codec::Codec, kv: &KeyValue) -> Result<Stored, Error> {
         let key = String::from_utf8_lossy(&kv.key);
-        self.encryption.fetch_key(std::iter::once(&kv.value)).await;
+        self.encryption.fetch_keys(std::iter::once(&kv.value)).await;
         let decrypted = self.encryption.decrypt(&codec.kind.group_resource(), &key, &kv.value)?;
         let cause = kv.cause.as_ref().and_then(causes::from_store).map(Arc::new);
         Ok(Stored { stale: decrypted.stale, ..codec.read(&key, &decrypted.value, kv.mod_revision, cause)? })
@@ -242,7 +246,7 @@ pub(crate) fn fill_system_fields(object: &mut Value, context: &Context) {
 
 /// Returns the object of a create whose response was lost and which others have changed since. The uid identifies it as
 /// this request's.
-fn own_creation<'a>(write: &Write<'a>, current: Option<&Stored>) -> Option<&'a Value> {
+fn created_by_this_request<'a>(write: &Write<'a>, current: Option<&Stored>) -> Option<&'a Value> {
     let new = write.new.filter(|_| write.old.is_none())?;
     let uid = meta::uid(new);
     current.is_some_and(|current| !uid.is_empty() && *current.uid == *uid).then_some(new)
@@ -263,14 +267,14 @@ mod tests {
         let pod = |uid: &str, node: &str| json!({"metadata": {"name": "p", "uid": uid}, "spec": {"nodeName": node}});
         let (key, new) = ("/registry/pods/a/p", pod("u1", ""));
         let write = Write { kind: &kind, key, old: None, new: Some(&new), linked_writes: &[] };
-        let bound = codec.make(key, &pod("u1", "n1"), 9, None);
-        let other = codec.make(key, &pod("u2", "n1"), 9, None);
-        assert_eq!(own_creation(&write, Some(&bound)), Some(&new));
-        assert_eq!(own_creation(&write, Some(&other)), None);
-        assert_eq!(own_creation(&write, None), None);
+        let bound = codec.build(key, &pod("u1", "n1"), 9, None);
+        let other = codec.build(key, &pod("u2", "n1"), 9, None);
+        assert_eq!(created_by_this_request(&write, Some(&bound)), Some(&new));
+        assert_eq!(created_by_this_request(&write, Some(&other)), None);
+        assert_eq!(created_by_this_request(&write, None), None);
         // An update's comparison failed because of a concurrent write.
         let old = pod("u1", "");
         let update = Write { old: Some((&bound, &old)), ..write };
-        assert_eq!(own_creation(&update, Some(&bound)), None);
+        assert_eq!(created_by_this_request(&update, Some(&bound)), None);
     }
 }

@@ -17,10 +17,10 @@ use super::converted_selection;
 use super::engine::{Engine, Target};
 use crate::cache::{Selection, Shards, Snapshot};
 use crate::contract::{Context, Stored};
-use crate::conversion::is_by_webhook;
+use crate::conversion::uses_webhook;
 use crate::error::Error;
-use crate::input::options::{ListOptions, Match};
-use crate::storage::client::{self, Page};
+use crate::input::options::{ListOptions, RevisionMatch};
+use crate::storage::client::{self, PageRequest};
 
 /// Go-compatible base64: trailing bits are not an error.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
@@ -56,7 +56,7 @@ pub(crate) struct ListResponse {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Freshness {
     /// Linearizable.
-    Newest,
+    Linearizable,
     /// Any revision.
     Any,
     /// At least this revision.
@@ -81,7 +81,7 @@ impl Engine {
     ) -> Result<Arc<Stored>, Status> {
         let kind = &target.kind;
         let key = self.key(kind, &target.namespace, &target.name);
-        let found = match self.fresh(context, Freshness::of(revision)).await? {
+        let found = match self.choose_source(context, Freshness::from_revision(revision)).await? {
             Source::Cache if !self.cache.is_unreadable(&kind.storage, &key) => self.cache.get(&kind.storage, &key),
             // For an unreadable object, reading from the store yields the error.
             Source::Cache | Source::Store => self.read_key(kind, &key, context.deadline).await?.map(Arc::new),
@@ -99,45 +99,49 @@ impl Engine {
     }
 
     /// Waits until the cache is as fresh as requested. A linearizable read falls back to the store if the cache lags.
-    async fn fresh(&self, context: &Context, fresh: Freshness) -> Result<Source, Status> {
-        match fresh {
+    async fn choose_source(&self, context: &Context, freshness: Freshness) -> Result<Source, Status> {
+        match freshness {
             Freshness::Any => {
-                if !self.cache.head().synced && !self.cache.reached(0, context.deadline).await {
+                if !self.cache.head().synced && !self.cache.wait_for_revision(0, context.deadline).await {
                     return Err(Status::too_many_requests("the API server's watch cache has not synced yet", 1));
                 }
                 Ok(Source::Cache)
             }
             Freshness::AtLeast(revision) => {
-                let until = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
-                if self.cache.reached(revision, until).await {
+                let deadline = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
+                if self.cache.wait_for_revision(revision, deadline).await {
                     return Ok(Source::Cache);
                 }
-                Err(self.too_large(revision))
+                Err(self.too_large_revision(revision))
             }
-            Freshness::Newest => {
-                let revision = self.reads.get(context.deadline).await?;
-                let until = context.deadline.min(Instant::now() + CACHE_TIMEOUT);
-                Ok(if self.cache.reached(revision, until).await { Source::Cache } else { Source::Store })
+            Freshness::Linearizable => {
+                let revision = self.read_index.get(context.deadline).await?;
+                let deadline = context.deadline.min(Instant::now() + CACHE_TIMEOUT);
+                Ok(if self.cache.wait_for_revision(revision, deadline).await { Source::Cache } else { Source::Store })
             }
         }
     }
 
     /// Waits until the cache has everything currently in the store. Returns false if it lags.
     pub(crate) async fn is_caught_up(&self, context: &Context) -> Result<bool, Status> {
-        Ok(matches!(self.fresh(context, Freshness::Newest).await?, Source::Cache))
+        Ok(matches!(self.choose_source(context, Freshness::Linearizable).await?, Source::Cache))
     }
 
     /// Waits for the cache; unlike a read, a watch has no other source.
-    pub(crate) async fn fresh_cache(&self, context: &Context, fresh: Freshness) -> Result<(), Status> {
-        if fresh != Freshness::Newest {
-            return self.fresh(context, fresh).await.map(|_| ());
+    pub(crate) async fn wait_for_freshness(&self, context: &Context, freshness: Freshness) -> Result<(), Status> {
+        if freshness != Freshness::Linearizable {
+            return self.choose_source(context, freshness).await.map(|_| ());
         }
-        let revision = self.reads.get(context.deadline).await?;
-        let until = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
-        if self.cache.reached(revision, until).await { Ok(()) } else { Err(self.too_large(revision)) }
+        let revision = self.read_index.get(context.deadline).await?;
+        let deadline = context.deadline.min(Instant::now() + REVISION_TIMEOUT);
+        if self.cache.wait_for_revision(revision, deadline).await {
+            Ok(())
+        } else {
+            Err(self.too_large_revision(revision))
+        }
     }
 
-    fn too_large(&self, requested: i64) -> Status {
+    fn too_large_revision(&self, requested: i64) -> Status {
         let number = |revision: i64| u64::try_from(revision).unwrap_or(0);
         Status::too_large_resource_version(number(requested), number(self.cache.head().revision), 1)
     }
@@ -145,16 +149,16 @@ impl Engine {
     /// Builds the selection of a list or watch.
     pub(crate) fn selection(&self, target: &Target, options: &ListOptions) -> Result<Selection, Status> {
         let kind = &target.kind;
-        let bad = |error: trireme_machinery::Error| Status::bad_request(error.to_string());
-        let labels = labels::Selector::parse(&options.label_selector).map_err(bad)?;
-        let parsed = fields::Selector::parse(&options.field_selector).map_err(bad)?;
-        let known = kind.selectable_field_names();
+        let invalid = |error: trireme_machinery::Error| Status::bad_request(error.to_string());
+        let labels = labels::Selector::parse(&options.label_selector).map_err(invalid)?;
+        let parsed = fields::Selector::parse(&options.field_selector).map_err(invalid)?;
+        let selectable = kind.selectable_field_names();
         for requirement in parsed.requirements() {
-            if !known.contains(&requirement.field.as_str()) {
+            if !selectable.contains(&requirement.field.as_str()) {
                 let field = &requirement.field;
                 let reason = match kind.custom {
                     Some(_) => format!("field label not supported: {field}"),
-                    None => fields::unknown_field(field, &known),
+                    None => fields::unknown_field(field, &selectable),
                 };
                 return Err(Status::bad_request(reason));
             }
@@ -168,16 +172,16 @@ impl Engine {
         };
         let parsed = restrict_to_name(parsed, &target.name)?;
         let name = parsed.requires_exact("metadata.name").unwrap_or_default();
-        let one = !name.is_empty() && (!kind.namespaced || !target.namespace.is_empty());
-        let stored = self.codec(kind)?;
-        let same = stored.kind.api_version() == kind.api_version();
+        let is_single = !name.is_empty() && (!kind.namespaced || !target.namespace.is_empty());
+        let codec = self.codec(kind)?;
+        let is_storage_version = codec.kind.api_version() == kind.api_version();
         Ok(Selection {
             prefix: self.key(kind, &target.namespace, ""),
-            key: one.then(|| self.key(kind, &target.namespace, name)),
+            key: is_single.then(|| self.key(kind, &target.namespace, name)),
             labels,
             fields: parsed,
             shards,
-            converted: (!same || is_by_webhook(kind)).then(|| kind.clone()),
+            converted: (!is_storage_version || uses_webhook(kind)).then(|| kind.clone()),
         })
     }
 
@@ -189,12 +193,12 @@ impl Engine {
         options: &ListOptions,
     ) -> Result<ListResponse, Status> {
         let selection = self.selection(target, options)?;
-        let Some(early) = converted_selection::before_conversion(&target.kind, &selection) else {
+        let Some(prefilter) = converted_selection::before_conversion(&target.kind, &selection) else {
             return self.list_selected(context, target, options, &selection).await;
         };
-        let list = self.list_selected(context, target, options, &early).await?;
+        let list = self.list_selected(context, target, options, &prefilter).await?;
         let mut list = self.list_in_version(list).await?;
-        list.items.retain(|object| selection.holds(object));
+        list.items.retain(|object| selection.selects(object));
         list.remaining = None;
         Ok(list)
     }
@@ -207,7 +211,7 @@ impl Engine {
         selection: &Selection,
     ) -> Result<ListResponse, Status> {
         if !options.continue_token.is_empty() {
-            let token = Token::read(&options.continue_token)?;
+            let token = ContinueToken::decode(&options.continue_token)?;
             if options.revision.is_some_and(|revision| revision > 0) {
                 return Err(Status::bad_request("specifying resource version is not allowed when using continue"));
             }
@@ -216,24 +220,24 @@ impl Engine {
                 // Continue from the current state. This token is issued in response to an expired one.
                 -1 => self.list_at(context, target, selection, 0, &token.start, limit).await,
                 revision => match self.list_at(context, target, selection, revision, &token.start, limit).await {
-                    Err(status) if status.is_gone() => Err(Token::expired(&token.start)),
+                    Err(status) if status.is_gone() => Err(ContinueToken::expired(&token.start)),
                     other => other,
                 },
             };
         }
-        let exact = match (options.matching, options.revision) {
-            (Some(Match::Exact), Some(revision)) => Some(revision),
+        let exact = match (options.revision_match, options.revision) {
+            (Some(RevisionMatch::Exact), Some(revision)) => Some(revision),
             // A limit without `resourceVersionMatch` is the legacy form of an exact match.
             (None, Some(revision)) if revision > 0 && options.limit > 0 => Some(revision),
             _ => None,
         };
         if let Some(revision) = exact {
             let revision = i64::try_from(revision).unwrap_or(i64::MAX);
-            self.fresh(context, Freshness::AtLeast(revision)).await?;
+            self.choose_source(context, Freshness::AtLeast(revision)).await?;
             return self.list_at(context, target, selection, revision, "", options.limit).await;
         }
         let limit = if options.revision == Some(0) { 0 } else { options.limit };
-        match self.fresh(context, Freshness::of(options.revision)).await? {
+        match self.choose_source(context, Freshness::from_revision(options.revision)).await? {
             Source::Cache => self.list_cached(target, selection, limit),
             Source::Store => self.list_at(context, target, selection, 0, "", limit).await,
         }
@@ -241,8 +245,8 @@ impl Engine {
 
     fn list_cached(&self, target: &Target, selection: &Selection, limit: usize) -> Result<ListResponse, Status> {
         let (snapshot, revision) = self.cache.snapshot(&target.kind.storage).ok_or_else(Status::unknown_resource)?;
-        snapshot.check(selection)?;
-        Ok(page_of(&target.kind, &snapshot, selection, limit, revision))
+        snapshot.check_readable(selection)?;
+        Ok(page_from_snapshot(&target.kind, &snapshot, selection, limit, revision))
     }
 
     /// Lists from the store at a revision (0 for the latest), starting after `start` (relative to the selection's
@@ -256,42 +260,46 @@ impl Engine {
         start: &str,
         limit: usize,
     ) -> Result<ListResponse, Status> {
-        const STEP: usize = 500;
+        const BATCH_SIZE: usize = 500;
         let prefix = &selection.prefix;
         // A token's start ends in a zero byte, which makes it the first key after the one it names.
         let mut after = match start.strip_suffix('\0') {
             Some(name) => format!("{prefix}{name}"),
             None => String::new(),
         };
-        let mut at = revision;
+        let mut list_revision = revision;
         let mut items: Vec<Arc<Stored>> = Vec::new();
-        let step = if limit > 0 && selection.is_plain() { limit + 1 } else { STEP };
+        let batch_size = if limit > 0 && selection.is_unfiltered() { limit + 1 } else { BATCH_SIZE };
         loop {
-            let page = Page { after: &after, limit: i64::try_from(step).unwrap_or(i64::MAX), revision: at };
+            let page = PageRequest {
+                after: &after,
+                limit: i64::try_from(batch_size).unwrap_or(i64::MAX),
+                revision: list_revision,
+            };
             let response = self.client.page(prefix, page, context.deadline).await.map_err(|error| match error {
-                Error::Future => self.too_large(at),
+                Error::FutureRevision => self.too_large_revision(list_revision),
                 Error::Compacted => Status::expired(format!(
                     "The provided from parameter is too old to display a consistent list result. \
-                     The resourceVersion for the provided list is too old: {at}"
+                     The resourceVersion for the provided list is too old: {list_revision}"
                 )),
                 other => other.status(),
             })?;
-            if at == 0 {
-                at = client::revision(&response);
+            if list_revision == 0 {
+                list_revision = client::revision(&response);
             }
             let (count, more) = (response.count, response.more);
             for (index, kv) in response.kvs.iter().enumerate() {
                 let stored = self.decode_stored(&target.kind, kv).await?;
                 let key = stored.key.to_string();
-                if selection.holds(&stored) {
+                if selection.selects(&stored) {
                     if limit > 0 && items.len() == limit {
-                        let left = count - i64::try_from(index).unwrap_or(0);
-                        let remaining = selection.is_plain().then_some(left);
-                        let continue_token = Token::after(&items, prefix, at);
+                        let remaining_count = count - i64::try_from(index).unwrap_or(0);
+                        let remaining = selection.is_unfiltered().then_some(remaining_count);
+                        let continue_token = ContinueToken::after(&items, prefix, list_revision);
                         return Ok(ListResponse {
                             continue_token,
                             remaining,
-                            ..ListResponse::new(&target.kind, selection, items, at)
+                            ..ListResponse::new(&target.kind, selection, items, list_revision)
                         });
                     }
                     items.push(Arc::new(stored));
@@ -299,7 +307,7 @@ impl Engine {
                 after = key;
             }
             if !more {
-                return Ok(ListResponse::new(&target.kind, selection, items, at));
+                return Ok(ListResponse::new(&target.kind, selection, items, list_revision));
             }
         }
     }
@@ -309,9 +317,9 @@ impl Engine {
 
 impl Freshness {
     /// The freshness that a resourceVersion requests.
-    pub(crate) fn of(revision: Option<u64>) -> Self {
+    pub(crate) fn from_revision(revision: Option<u64>) -> Self {
         match revision {
-            None => Self::Newest,
+            None => Self::Linearizable,
             Some(0) => Self::Any,
             Some(revision) => Self::AtLeast(i64::try_from(revision).unwrap_or(i64::MAX)),
         }
@@ -339,55 +347,61 @@ fn restrict_to_name(selector: fields::Selector, name: &str) -> Result<fields::Se
     }
 }
 
-fn page_of(kind: &Arc<Kind>, all: &Snapshot, selection: &Selection, limit: usize, revision: i64) -> ListResponse {
+fn page_from_snapshot(
+    kind: &Arc<Kind>,
+    snapshot: &Snapshot,
+    selection: &Selection,
+    limit: usize,
+    revision: i64,
+) -> ListResponse {
     let mut response = ListResponse::new(kind, selection, Vec::new(), revision);
-    let mut rest = all.select(selection);
+    let mut rest = snapshot.select(selection);
     if limit == 0 {
         response.items = rest.cloned().collect();
         return response;
     }
     response.items = rest.by_ref().take(limit).cloned().collect();
-    let left = if selection.is_plain() { rest.count() } else { usize::from(rest.next().is_some()) };
-    if left > 0 {
-        response.continue_token = Token::after(&response.items, &selection.prefix, revision);
-        response.remaining = selection.is_plain().then(|| i64::try_from(left).unwrap_or(i64::MAX));
+    let remaining_count = if selection.is_unfiltered() { rest.count() } else { usize::from(rest.next().is_some()) };
+    if remaining_count > 0 {
+        response.continue_token = ContinueToken::after(&response.items, &selection.prefix, revision);
+        response.remaining = selection.is_unfiltered().then(|| i64::try_from(remaining_count).unwrap_or(i64::MAX));
     }
     response
 }
 
 /// Upstream's continue token.
-struct Token {
+struct ContinueToken {
     revision: i64,
     /// Relative to the list's prefix.
     start: String,
 }
 
-// === impl Token ===
+// === impl ContinueToken ===
 
-impl Token {
+impl ContinueToken {
     /// Returns a token that continues after the last of these objects.
     fn after(items: &[Arc<Stored>], prefix: &str, revision: i64) -> String {
         let last = items.last().map_or("", |object| object.key.strip_prefix(prefix).unwrap_or(&object.key));
-        Self { revision, start: format!("{last}\0") }.write()
+        Self { revision, start: format!("{last}\0") }.encode()
     }
 
-    fn write(&self) -> String {
+    fn encode(&self) -> String {
         let text = json!({"v": "meta.k8s.io/v1", "rv": self.revision, "start": self.start}).to_string();
         BASE64.encode(text)
     }
 
-    fn read(text: &str) -> Result<Self, Status> {
+    fn decode(text: &str) -> Result<Self, Status> {
         let reject = |reason: String| Status::bad_request(format!("invalid continue token: {reason}"));
-        let bad = |reason: String| reject(format!("continue key is not valid: {reason}"));
+        let invalid = |reason: String| reject(format!("continue key is not valid: {reason}"));
         let bytes = BASE64.decode(text.trim_end_matches('=')).map_err(|error| {
             use base64::DecodeError::{InvalidByte, InvalidLastSymbol};
             let at = match error {
                 InvalidByte(at, _) | InvalidLastSymbol(at, _) => at,
                 _ => text.len(),
             };
-            bad(format!("illegal base64 data at input byte {at}"))
+            invalid(format!("illegal base64 data at input byte {at}"))
         })?;
-        let value = go_json::parse(&bytes).map_err(|error| bad(error.to_string()))?.value;
+        let value = go_json::parse(&bytes).map_err(|error| invalid(error.to_string()))?.value;
         if value["v"] != "meta.k8s.io/v1" {
             let version = value["v"].as_str().unwrap_or_default();
             return Err(reject(format!(
@@ -425,7 +439,7 @@ impl Token {
              results. Continuing with the provided token results in an inconsistent list - objects that were created, \
              modified, or deleted between the time the first chunk was returned and now may show up in the list.",
         );
-        let token = Self { revision: -1, start: start.to_owned() }.write();
+        let token = Self { revision: -1, start: start.to_owned() }.encode();
         status.metadata = Value::Object(serde_json::Map::from_iter([("continue".to_owned(), Value::String(token))]));
         status
     }
@@ -437,12 +451,12 @@ mod tests {
 
     #[test]
     fn continue_tokens_match_upstream() {
-        let token = Token { revision: 7, start: "a/b\0".to_owned() };
-        let read = Token::read(&token.write()).unwrap();
-        assert_eq!((read.revision, read.start.as_str()), (7, "a/b\0"));
-        let of_cache = BASE64.encode(r#"{"v":"meta.k8s.io/v1","rv":223,"start":"/a\u0000"}"#);
-        assert_eq!(Token::read(&of_cache).unwrap().start, "a\0");
-        let rejection = Token::read("garbage").err().unwrap();
+        let token = ContinueToken { revision: 7, start: "a/b\0".to_owned() };
+        let decoded = ContinueToken::decode(&token.encode()).unwrap();
+        assert_eq!((decoded.revision, decoded.start.as_str()), (7, "a/b\0"));
+        let from_cacher = BASE64.encode(r#"{"v":"meta.k8s.io/v1","rv":223,"start":"/a\u0000"}"#);
+        assert_eq!(ContinueToken::decode(&from_cacher).unwrap().start, "a\0");
+        let rejection = ContinueToken::decode("garbage").err().unwrap();
         assert_eq!(
             rejection.message,
             "invalid continue token: continue key is not valid: \

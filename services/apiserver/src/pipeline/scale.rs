@@ -1,7 +1,7 @@
 //! The `scale` subresource.
 //!
-//! A write is an update of the parent object. Field managers and admission plugins see the Scale, and the kind's validation
-//! sees the object.
+//! A write is an update of the parent object. Field managers and admission plugins see the Scale, and the kind's
+//! validation sees the object.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,7 +19,7 @@ use super::engine::{Engine, Target};
 use super::mutation::Admit;
 use super::ownership::FieldManager;
 use super::update::{Change, check_identity};
-use super::writing::Writing;
+use super::write_op::WriteOp;
 use super::{ApiResponse, ObjectBody, ObjectResponse};
 use crate::contract::Context;
 use crate::input::bodies;
@@ -28,15 +28,15 @@ use crate::input::options::WriteOptions;
 /// The name of the subresource.
 pub(super) const SCALE: &str = "scale";
 /// The path of a Scale's desired replica count.
-const REPLICAS: &[&str] = &["spec", "replicas"];
+const REPLICAS_PATH: &[&str] = &["spec", "replicas"];
 /// The value that a patch sees if the object has no replica count, as in upstream.
-const UNSET: i64 = i32::MIN as i64;
+const UNSET_REPLICAS: i64 = i32::MIN as i64;
 
 /// Translates a change to a Scale into a change to its parent object.
-struct Rescale<'a> {
+struct ScaleChange<'a> {
     change: &'a mut dyn Change,
     /// The write as admission plugins see it.
-    write: Writing<'a>,
+    write: WriteOp<'a>,
     options: &'a WriteOptions,
     paths: &'a ScalePaths,
 }
@@ -52,30 +52,30 @@ impl Engine {
         change: &mut dyn Change,
         options: &WriteOptions,
     ) -> Result<ApiResponse, Status> {
-        let write = self.updating(context, target, SCALE, options, Admit::Yes);
-        let mut rescale = Rescale { change, write, options, paths: paths(&target.kind)? };
+        let write = self.begin_update(context, target, SCALE, options, Admit::Yes);
+        let mut scale_change = ScaleChange { change, write, options, paths: paths(&target.kind)? };
         // Field ownership is tracked on the Scale. An empty manager prevents tracking it again on the object.
         let options = WriteOptions { field_manager: String::new(), ..options.clone() };
-        let updated = self.update_object(context, target, SCALE, &mut rescale, &options, Admit::No).await?;
+        let updated = self.update_object(context, target, SCALE, &mut scale_change, &options, Admit::No).await?;
         response_object(&target.kind, &updated.object.value())
     }
 }
 
-// === impl Rescale ===
+// === impl ScaleChange ===
 
-impl Rescale<'_> {
+impl ScaleChange<'_> {
     /// The field of the object's replicas in a version.
     fn replicas_in(&self, api_version: &str) -> Set {
-        let kind = self.write.engine.kind_in(&self.write.target.kind, api_version);
+        let kind = self.write.engine.kind_in_version(&self.write.target.kind, api_version);
         let paths = kind.as_ref().and_then(|kind| kind.scale.as_ref());
-        paths.map(|paths| Set::of(&[&steps(&paths.spec_replicas)])).unwrap_or_default()
+        paths.map(|paths| Set::of(&[&path_segments(&paths.spec_replicas)])).unwrap_or_default()
     }
 
     /// Returns a Scale's desired replica count. A custom resource's count is left to its own validation.
-    fn replicas(&self, scale: &Value, object: &Value) -> Result<i64, Status> {
-        let (target, replicas) = (self.write.target, tree::integer(scale, REPLICAS).unwrap_or(0));
+    fn validated_replicas(&self, scale: &Value, object: &Value) -> Result<i64, Status> {
+        let (target, replicas) = (self.write.target, tree::integer(scale, REPLICAS_PATH).unwrap_or(0));
         if target.kind.custom.is_some() {
-            if replicas == UNSET {
+            if replicas == UNSET_REPLICAS {
                 let path = go::quote(&self.paths.spec_replicas);
                 return Err(Status::bad_request(format!("the spec replicas field {path} cannot be empty")));
             }
@@ -86,10 +86,10 @@ impl Rescale<'_> {
             let error = field::invalid(&path, &replicas, "must be greater than or equal to 0");
             return Err(Status::invalid(&kind()?.gvk(), &target.name, vec![error]));
         }
-        let (uid, own) = (meta::uid(scale), meta::uid(object));
-        if !uid.is_empty() && uid != own {
+        let (uid, object_uid) = (meta::uid(scale), meta::uid(object));
+        if !uid.is_empty() && uid != object_uid {
             let resource = GroupResource::new(&*target.kind.group, format!("{}/{SCALE}", target.kind.plural));
-            let reason = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {own}");
+            let reason = format!("Precondition failed: UID in precondition: {uid}, UID in object meta: {object_uid}");
             return Err(Status::conflict(&resource, &target.name, reason));
         }
         Ok(replicas)
@@ -97,12 +97,12 @@ impl Rescale<'_> {
 }
 
 #[async_trait]
-impl Change for Rescale<'_> {
+impl Change for ScaleChange<'_> {
     async fn apply(&mut self, object: Option<&Value>) -> Result<Value, Status> {
         let mut object = object.ok_or_else(|| self.write.target.not_found())?.clone();
         let mut old = scale_of(self.paths, &object);
-        if wanted(self.paths, &object).is_none() {
-            tree::set(&mut old, REPLICAS, UNSET);
+        if desired_replicas(self.paths, &object).is_none() {
+            tree::set(&mut old, REPLICAS_PATH, UNSET_REPLICAS);
         }
         ownership::scale::to_subresource(&object, &mut old, |version| self.replicas_in(version));
 
@@ -112,8 +112,8 @@ impl Change for Rescale<'_> {
         manager.track(Some(&old), &mut new).await;
         self.write.mutate(&mut new, Some(&old)).await?;
 
-        let replicas = self.replicas(&new, &object)?;
-        tree::set(&mut object, &steps(&self.paths.spec_replicas), replicas);
+        let replicas = self.validated_replicas(&new, &object)?;
+        tree::set(&mut object, &path_segments(&self.paths.spec_replicas), replicas);
         // If the client specifies a resourceVersion, it must still be current.
         if !meta::resource_version(&new).is_empty() {
             meta::set_resource_version(&mut object, meta::resource_version(&new));
@@ -122,8 +122,8 @@ impl Change for Rescale<'_> {
         Ok(object)
     }
 
-    async fn allow(&mut self, new: &Value, old: &Value) -> Result<(), Status> {
-        self.write.allow(&mut scale_of(self.paths, new), Some(&scale_of(self.paths, old))).await
+    async fn validate(&mut self, new: &Value, old: &Value) -> Result<(), Status> {
+        self.write.admit_validating(&mut scale_of(self.paths, new), Some(&scale_of(self.paths, old))).await
     }
 
     fn uid(&self) -> Option<&str> {
@@ -134,14 +134,14 @@ impl Change for Rescale<'_> {
 /// The kind of a Scale.
 pub(super) fn kind() -> Result<&'static Arc<Kind>, Status> {
     static KIND: LazyLock<Option<Arc<Kind>>> =
-        LazyLock::new(|| bodies::of(Registry::builtin(), &GroupVersionKind::new("autoscaling", "v1", "Scale")));
+        LazyLock::new(|| bodies::find_kind(Registry::builtin(), &GroupVersionKind::new("autoscaling", "v1", "Scale")));
     KIND.as_ref().ok_or_else(Status::unknown_resource)
 }
 
 /// Returns the Scale of an object of the kind `parent`.
 pub(super) fn response_object(parent: &Kind, object: &Value) -> Result<ApiResponse, Status> {
     let paths = paths(parent)?;
-    if wanted(paths, object).is_none() {
+    if desired_replicas(paths, object).is_none() {
         let path = go::quote(&paths.spec_replicas);
         return Err(Status::internal(format!("the spec replicas field {path} does not exist")));
     }
@@ -153,28 +153,29 @@ fn paths(kind: &Kind) -> Result<&ScalePaths, Status> {
     kind.scale.as_ref().ok_or_else(Status::unknown_resource)
 }
 
-fn steps(dotted: &str) -> Vec<&str> {
+fn path_segments(dotted: &str) -> Vec<&str> {
     dotted.trim_start_matches('.').split('.').collect()
 }
 
 /// Returns an object's desired replica count, if it is set.
-fn wanted(paths: &ScalePaths, object: &Value) -> Option<i64> {
-    tree::integer(object, &steps(&paths.spec_replicas))
+fn desired_replicas(paths: &ScalePaths, object: &Value) -> Option<i64> {
+    tree::integer(object, &path_segments(&paths.spec_replicas))
 }
 
 /// The Scale of an object.
 fn scale_of(paths: &ScalePaths, object: &Value) -> Value {
-    let status = json!({"replicas": tree::integer(object, &steps(&paths.status_replicas)).unwrap_or(0)});
+    let status = json!({"replicas": tree::integer(object, &path_segments(&paths.status_replicas)).unwrap_or(0)});
     let mut scale = json!({"kind": "Scale", "apiVersion": "autoscaling/v1", "spec": {}, "status": status});
     for field in ["name", "namespace", "uid", "resourceVersion", "creationTimestamp"] {
         if let Some(value) = object["metadata"].get(field) {
             tree::set(&mut scale, &["metadata", field], value.clone());
         }
     }
-    if let Some(replicas) = wanted(paths, object).filter(|replicas| *replicas != 0) {
-        tree::set(&mut scale, REPLICAS, replicas);
+    if let Some(replicas) = desired_replicas(paths, object).filter(|replicas| *replicas != 0) {
+        tree::set(&mut scale, REPLICAS_PATH, replicas);
     }
-    let selector = paths.selector.as_deref().and_then(|path| tree::get(object, &steps(path))).map(selector_text);
+    let selector =
+        paths.selector.as_deref().and_then(|path| tree::get(object, &path_segments(path))).map(selector_text);
     if let Some(selector) = selector.filter(|text| !text.is_empty()) {
         tree::set(&mut scale, &["status", "selector"], selector);
     }

@@ -1,6 +1,6 @@
 //! The stages of a request, in the order in which [`serve`](super::serve) runs them: deadline, authentication, audit of
-//! the arrival, flow classification, tracing, concurrency limit, authorization, body, execution, and finally metrics and
-//! audit of the response.
+//! the arrival, flow classification, tracing, concurrency limit, authorization, body, execution, and finally metrics
+//! and audit of the response.
 
 use std::panic::AssertUnwindSafe;
 use std::pin::pin;
@@ -18,10 +18,10 @@ use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_STATUS, OBJECT, REVISION};
 
 use super::engine::Engine;
 use super::limit::{Permit, is_long_running};
-use super::{ApiResponse, audit, measure};
+use super::{ApiResponse, audit, request_metrics};
 use crate::auth::{Attributes, Selectors, impersonation};
+use crate::contract::audit::{AuditGuard, AuditSettings};
 use crate::contract::context::Impersonator;
-use crate::contract::record::{AuditGuard, AuditSettings};
 use crate::contract::user::ANONYMOUS;
 use crate::contract::{Context, Credentials, Request, UserInfo};
 use crate::error::timed_out;
@@ -31,13 +31,13 @@ use crate::flowcontrol::Flow;
 const TIMEOUT_GRACE: Duration = Duration::from_millis(200);
 
 /// The message for a request that panicked.
-pub(crate) const PANICKED: &str = "This request caused apiserver to panic. Look in the logs for details.";
+pub(crate) const PANIC_MESSAGE: &str = "This request caused apiserver to panic. Look in the logs for details.";
 
 /// A request's state between the stages.
 pub(crate) struct Call {
     pub(crate) context: Arc<Context>,
     pub(crate) span: tracing::Span,
-    arrived: Instant,
+    arrived_at: Instant,
 }
 
 /// A request in progress. If it is dropped early, the client disconnected or timed out and gets no response.
@@ -45,13 +45,13 @@ struct InFlight<'a> {
     engine: &'a Engine,
     context: &'a Context,
     request: &'a Request,
-    is_over: bool,
+    is_done: bool,
 }
 
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
-        if !self.is_over {
-            self.engine.audit_if_abandoned(self.context, self.request);
+        if !self.is_done {
+            self.engine.audit_on_disconnect(self.context, self.request);
         }
     }
 }
@@ -60,8 +60,8 @@ impl Drop for InFlight<'_> {
 
 impl Call {
     /// The call of a request that was rejected before its trace started.
-    pub(super) fn untraced(context: Context, arrived: Instant) -> Self {
-        Self { context: Arc::new(context), span: tracing::Span::none(), arrived }
+    pub(super) fn untraced(context: Context, arrived_at: Instant) -> Self {
+        Self { context: Arc::new(context), span: tracing::Span::none(), arrived_at }
     }
 
     /// Runs `work` if the request was admitted. It holds the permit until it is done; a watch, until its initial events
@@ -74,19 +74,22 @@ impl Call {
         let permit = permit?;
         // Pinned here, so that the wrappers hold a reference instead of copies of a large future.
         let work = pin!(work);
-        let mut outcome = self.isolated(self.within_deadline(work)).await;
+        let mut outcome = self.catch_panic(self.within_deadline(work)).await;
         if let Ok(ApiResponse::Watch(watcher)) = &mut outcome {
-            watcher.begins_from(permit, self.context.deadline);
+            watcher.hold_until_initial_events(permit, self.context.deadline);
         }
         outcome
     }
 
     /// Runs `work` in the request's span. A panic fails only this request.
-    pub(super) async fn isolated<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-        // A span that waits for the request's object is not entered yet.
-        let span = self.context.trace.own().map_or_else(tracing::Span::none, |_| self.span.clone());
+    pub(super) async fn catch_panic<T>(&self, work: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+        // A span that is deferred until the request's object is known is not entered yet.
+        let span = self.context.trace.trace_parent().map_or_else(tracing::Span::none, |_| self.span.clone());
         // The panic's own message is in the log.
-        AssertUnwindSafe(work.instrument(span)).catch_unwind().await.unwrap_or_else(|_| Err(Status::internal(PANICKED)))
+        AssertUnwindSafe(work.instrument(span))
+            .catch_unwind()
+            .await
+            .unwrap_or_else(|_| Err(Status::internal(PANIC_MESSAGE)))
     }
 
     /// Cancels `work` at the deadline, unless the request is long-running.
@@ -103,7 +106,7 @@ impl Call {
 impl Engine {
     /// Returns the context of a request whose user is not known yet, and its time of arrival.
     pub(super) fn new_context(request: &Request) -> (Context, Instant) {
-        let arrived = Instant::now();
+        let arrived_at = Instant::now();
         let mut context = Context::new(request.info.clone(), UserInfo::default());
         context.user_agent.clone_from(&request.user_agent);
         context.source = request.source;
@@ -111,23 +114,23 @@ impl Engine {
         if let Some(id) = &request.audit_id {
             context.audit_id.clone_from(id);
         }
-        (context, arrived)
+        (context, arrived_at)
     }
 
     /// Returns the request's deadline.
-    pub(super) fn deadline(&self, request: &Request, arrived: Instant) -> Result<Instant, Status> {
+    pub(super) fn deadline(&self, request: &Request, arrived_at: Instant) -> Result<Instant, Status> {
         let max = self.request_timeout;
         // Long-running requests have their own timeouts, and a proxied request's parameters belong to its backend.
         if is_long_running(&request.info) {
-            return Ok(arrived + max);
+            return Ok(arrived_at + max);
         }
-        let Some(text) = request.param("timeout").filter(|text| !text.is_empty()) else { return Ok(arrived + max) };
+        let Some(text) = request.param("timeout").filter(|text| !text.is_empty()) else { return Ok(arrived_at + max) };
         let requested = duration::parse(text).map_err(|reason| {
             Status::bad_request(format!("invalid timeout specified in the request URL - {reason}"))
         })?;
         // A zero or negative timeout counts as unset.
         let requested = u64::try_from(requested).ok().filter(|nanoseconds| *nanoseconds > 0).map(Duration::from_nanos);
-        Ok(arrived + requested.map_or(max, |requested| requested.min(max)))
+        Ok(arrived_at + requested.map_or(max, |requested| requested.min(max)))
     }
 
     /// Sets the request's user. A failure that occurred while the server was starting is retried.
@@ -159,7 +162,7 @@ impl Engine {
     }
 
     async fn verify_credentials(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
-        let user = self.parts()?.authenticator.authenticate(&request.credentials, &request.info.path);
+        let user = self.components()?.authenticator.authenticate(&request.credentials, &request.info.path);
         // Authentication may call other services.
         let user = timeout_at(context.deadline, user).await;
         context.user = user.unwrap_or_else(|_| Err(Status::unauthorized("Unauthorized")))?;
@@ -172,13 +175,13 @@ impl Engine {
         if headers.is_empty() {
             return Ok(());
         }
-        let (caller, attributes) = (&context.user, Attributes::of(&request.info));
-        let authorizer = self.parts()?.authorizer.decider();
+        let (caller, attributes) = (&context.user, Attributes::from_request(&request.info));
+        let authorizer = self.components()?.authorizer.decider();
         let resolve = || impersonation::apply(&authorizer, caller, &attributes, headers);
-        let other = authorizer.settle(context.deadline, resolve).await?;
-        if let Some(other) = other {
-            let user = std::mem::replace(&mut context.user, other.user);
-            context.impersonator = Some(Impersonator { user, constraint: other.constraint });
+        let impersonated = authorizer.resolve(context.deadline, resolve).await?;
+        if let Some(impersonated) = impersonated {
+            let user = std::mem::replace(&mut context.user, impersonated.user);
+            context.impersonator = Some(Impersonator { user, constraint: impersonated.constraint });
         }
         Ok(())
     }
@@ -187,8 +190,8 @@ impl Engine {
     pub(super) async fn audit_arrival(&self, context: &mut Context, request: &Request) -> Result<(), Status> {
         let Some(audit) = &self.audit else { return Ok(()) };
         let caller = context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user);
-        context.audit = audit.settings(Some(caller).filter(|caller| caller.is_known()), &context.info);
-        if audit.received(context, request).await {
+        context.audit = audit.settings(Some(caller).filter(|caller| caller.is_identified()), &context.info);
+        if audit.record_received(context, request).await {
             return Ok(());
         }
         metrics::counter!("apiserver_audit_requests_rejected_total").increment(1);
@@ -198,28 +201,28 @@ impl Engine {
     }
 
     /// Finds the request's flow, for API Priority and Fairness.
-    pub(super) fn classify(&self, context: &mut Context, request: &Request, arrived: Instant) -> Option<Flow> {
-        let flow = self.flow(request, context, arrived)?;
+    pub(super) fn classify(&self, context: &mut Context, request: &Request, arrived_at: Instant) -> Option<Flow> {
+        let flow = self.find_flow(request, context, arrived_at)?;
         context.flow = Some(flow.schema.ids.clone());
         Some(flow)
     }
 
     /// Opens the request's span. That depends on the user, so authentication is recorded afterwards.
-    pub(super) fn start_trace(&self, context: Context, request: &Request, arrived: Instant) -> Call {
+    pub(super) fn start_trace(&self, context: Context, request: &Request, arrived_at: Instant) -> Call {
         let span = self.open_span(request, &context);
         if context.trace.is_recorded() {
-            let took = i64::try_from(arrived.elapsed().as_micros()).unwrap_or(i64::MAX);
-            span.in_scope(|| context.step("authenticate").attribute("took_us", took));
+            let took = i64::try_from(arrived_at.elapsed().as_micros()).unwrap_or(i64::MAX);
+            span.in_scope(|| context.child_span("authenticate").attribute("took_us", took));
         }
-        Call { context: Arc::new(context), span, arrived }
+        Call { context: Arc::new(context), span, arrived_at }
     }
 
     /// Authorizes the request. A resource request then waits until the watch cache has synced.
     pub(super) async fn authorize(&self, context: &Context, request: &Request) -> Result<(), Status> {
-        let _span = context.step("authorize");
+        let _span = context.child_span("authorize");
         let selectors = selectors(request);
-        let attributes = Attributes::of(&context.info).selecting(&selectors);
-        let authorizer = &self.parts()?.authorizer;
+        let attributes = Attributes::from_request(&context.info).with_selectors(&selectors);
+        let authorizer = &self.components()?.authorizer;
         let mut decision = authorizer.authorize(context, &attributes).await;
         let mut rejection = decision.rejection(&context.user, &attributes);
         if let Some(first) = &rejection
@@ -241,7 +244,7 @@ impl Engine {
             // Fail-open webhooks time out at the deadline, which the client chooses. Stop here, so that it cannot
             // bypass them.
             None if context.remaining().is_zero() => Err(timed_out()),
-            None if request.info.is_resource => self.cache_synced(context.deadline).await,
+            None if request.info.is_resource => self.wait_for_cache_sync(context.deadline).await,
             None => Ok(()),
         }
     }
@@ -252,57 +255,57 @@ impl Engine {
         call: &Call,
         body: impl Future<Output = Result<Bytes, Status>>,
     ) -> Result<Bytes, Status> {
-        let read = timeout_at(call.arrived + self.request_timeout, body).await;
+        let read = timeout_at(call.arrived_at + self.request_timeout, body).await;
         read.unwrap_or_else(|_| Err(Status::timeout("request did not complete within the allotted timeout", 0)))
     }
 
     /// Executes the request. It is audited even if the client disconnects, since it may still take effect.
     pub(super) async fn execute(&self, call: &Call, request: &Request) -> Result<ApiResponse, Status> {
         let context = &call.context;
-        let mut in_flight = InFlight { engine: self, context, request, is_over: false };
+        let mut in_flight = InFlight { engine: self, context, request, is_done: false };
         let outcome = if self.is_costly(request) {
             self.offload(context, request).await
         } else {
             self.dispatch(context, request).await
         };
-        in_flight.is_over = true;
+        in_flight.is_done = true;
         outcome
     }
 
     /// From here on, the request is audited even if it ends without a response.
-    pub(super) fn audit_if_abandoned(&self, context: &Context, request: &Request) {
-        context.ends_with(self.audit.as_ref().and_then(|audit| audit.abandoned(context, request)));
+    pub(super) fn audit_on_disconnect(&self, context: &Context, request: &Request) {
+        context.set_audit_guard(self.audit.as_ref().and_then(|audit| audit.disconnect_guard(context, request)));
     }
 
-    /// Records the outcome in the trace, the metrics and the audit log. The result audits the end of a streamed response
-    /// when it is dropped.
+    /// Records the outcome in the trace, the metrics and the audit log. The result audits the end of a streamed
+    /// response when it is dropped.
     pub(super) fn finish(
         &self,
         call: &Call,
         request: &Request,
         outcome: &Result<ApiResponse, Status>,
     ) -> impl Future<Output = Option<AuditGuard>> + use<> {
-        let Call { context, span, arrived } = call;
+        let Call { context, span, arrived_at } = call;
         let code = outcome.as_ref().map_or_else(|status| status.code, ApiResponse::code);
         context.disarm_audit_guard();
         end_trace(call, outcome, code);
-        measure::count(&self.kinds(), request, code, arrived.elapsed());
+        request_metrics::record(&self.kinds(), request, code, arrived_at.elapsed());
         let record = self.audit.as_ref().and_then(|audit| {
-            let step = span.in_scope(|| context.step("audit"));
-            audit.responded(context, request, outcome, code, step)
+            let step = span.in_scope(|| context.child_span("audit"));
+            audit.response_record(context, request, outcome, code, step)
         });
-        audit::store(record)
+        audit::record_response(record)
     }
 }
 
 fn end_trace(Call { context, span, .. }: &Call, outcome: &Result<ApiResponse, Status>, code: u16) {
     context.trace.close();
-    if context.trace.own().is_none() {
+    if context.trace.trace_parent().is_none() {
         return;
     }
     span.attribute(HTTP_STATUS, i64::from(code));
-    if context.written() > 0 {
-        span.attribute(REVISION, context.written());
+    if context.written_revision() > 0 {
+        span.attribute(REVISION, context.written_revision());
     }
     // A create request has no name in its path.
     if let (Ok(ApiResponse::Object(response)), "") = (outcome, context.info.name.as_str()) {

@@ -1,8 +1,8 @@
 //! Delays requests during startup instead of rejecting them.
 //!
-//! A new server has not yet loaded any role, Namespace or ServiceAccount. So a resource request waits until the watch cache
-//! has synced, and a denied one is authorized again once the default roles exist. Both waits are bounded, and the first
-//! timeout of the second one disables it.
+//! A new server has not yet loaded any role, Namespace or ServiceAccount. So a resource request waits until the watch
+//! cache has synced, and a denied one is authorized again once the default roles exist. Both waits are bounded, and the
+//! first timeout of the second one disables it.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use super::engine::Engine;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Whether the default roles have been reconciled once.
-pub(super) struct Roles {
+pub(super) struct RolesReady {
     ready: watch::Sender<bool>,
 }
 
-impl Default for Roles {
+impl Default for RolesReady {
     fn default() -> Self {
         Self { ready: watch::Sender::new(false) }
     }
@@ -33,8 +33,8 @@ impl Engine {
     }
 
     /// Waits until the watch cache has synced.
-    pub(crate) async fn cache_synced(&self, deadline: Instant) -> Result<(), Status> {
-        if self.cache.head().synced || self.cache.reached(0, deadline.min(Instant::now() + TIMEOUT)).await {
+    pub(crate) async fn wait_for_cache_sync(&self, deadline: Instant) -> Result<(), Status> {
+        if self.cache.head().synced || self.cache.wait_for_revision(0, deadline.min(Instant::now() + TIMEOUT)).await {
             return Ok(());
         }
         Err(Status::too_many_requests("the API server's watch cache has not synced yet", 1))
@@ -46,11 +46,11 @@ impl Engine {
         if !matches!(rejection.code, 401 | 403) || *ready.borrow_and_update() {
             return false;
         }
-        let give_up_at = Instant::now() + TIMEOUT;
-        if timeout_at(deadline.min(give_up_at), ready.wait_for(|ready| *ready)).await.is_ok() {
-            return self.caught_up(deadline).await;
+        let timeout = Instant::now() + TIMEOUT;
+        if timeout_at(deadline.min(timeout), ready.wait_for(|ready| *ready)).await.is_ok() {
+            return self.wait_until_caught_up(deadline).await;
         }
-        if Instant::now() >= give_up_at {
+        if Instant::now() >= timeout {
             tracing::warn!("timed out waiting for the default roles");
             self.mark_roles_ready();
         }
@@ -58,9 +58,9 @@ impl Engine {
     }
 
     /// Whether the cache has everything written before this call.
-    async fn caught_up(&self, deadline: Instant) -> bool {
-        match self.reads.get(deadline).await {
-            Ok(revision) => self.cache.reached(revision, deadline.min(Instant::now() + TIMEOUT)).await,
+    async fn wait_until_caught_up(&self, deadline: Instant) -> bool {
+        match self.read_index.get(deadline).await {
+            Ok(revision) => self.cache.wait_for_revision(revision, deadline.min(Instant::now() + TIMEOUT)).await,
             Err(_) => false,
         }
     }

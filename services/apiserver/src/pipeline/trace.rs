@@ -1,8 +1,8 @@
 //! Creates a request's span and chooses its parent; see `docs/tracing.md`.
 //!
-//! A trusted caller continues its trace, the requests of one kubectl command share a trace, and other requests start their
-//! own. A write by a controller that sends no trace context, such as a stock scheduler or an operator, joins the trace of
-//! its object or of that object's owner. The span of a create therefore waits until the body has been read.
+//! A trusted caller continues its trace, the requests of one kubectl command share a trace, and other requests start
+//! their own. A write by a controller that sends no trace context, such as a stock scheduler or an operator, joins the
+//! trace of its object or of that object's owner. The span of a create therefore waits until the body has been read.
 
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -23,43 +23,43 @@ use crate::contract::{Context, Request, Stored};
 const READ_SAMPLE_RATE: u32 = 100;
 
 impl Engine {
-    /// Returns the request's span, which is open unless it waits for the object.
+    /// Returns the request's span, which is open unless it is deferred until the object is known.
     pub(super) fn open_span(&self, request: &Request, context: &Context) -> Span {
-        let carried = Hop::Apiserver.carry(request.traceparent);
+        let incoming = Hop::Apiserver.propagate(request.traceparent);
         // Most requests return here, before any span attributes are formatted.
-        if !is_traced(request) || !(needs_span(request, carried) || rand::random_ratio(1, READ_SAMPLE_RATE)) {
+        if !is_traced(request) || !(needs_span(request, incoming) || rand::random_ratio(1, READ_SAMPLE_RATE)) {
             return Span::none();
         }
         let user = &context.user;
-        let continues = is_component(user) || user.is_privileged() || user.in_group(MONITORING);
+        let is_trusted = is_component(user) || user.is_privileged() || user.in_group(MONITORING);
         let session = request.session.as_deref().map(|session| self.session_trace(&user.name, session));
-        let (parent, link) = match (carried, session) {
-            (Some(parent), _) if continues => (Parent::Remote(parent), None),
+        let (parent, link) = match (incoming, session) {
+            (Some(parent), _) if is_trusted => (Parent::Remote(parent), None),
             (link, Some(id)) => (Parent::RootWithTraceId(id), link),
             (link, None) => (Parent::Root, link),
         };
-        let span = describe(request, context).parent(parent).links(link.as_slice()).start();
+        let span = span_builder(request, context).parent(parent).links(link.as_slice()).start();
         if parent != Parent::Root || !writes_objects(request) || !may_react(user) {
-            context.trace.settle(&span, Origin::Client);
+            context.trace.resolve(&span, Origin::Client);
         } else if request.info.name.is_empty() && self.is_stored(request) && request.info.verb == "create" {
-            context.trace.wait(span.clone());
+            context.trace.defer(span.clone());
         } else {
-            let before = self.named(request);
-            let cause = before.and_then(|stored| self.inferred(context, stored.cause.as_deref(), &stored.value()));
+            let existing = self.cached_object(request);
+            let cause = existing.and_then(|stored| self.infer_cause(context, stored.cause.as_deref(), &stored.value()));
             join(context, &span, cause);
         }
         span
     }
 
-    /// Opens the span of a create that waited for its object.
-    pub(super) fn waited_span(&self, context: &Context, object: &Value) -> Span {
-        let Some(span) = context.trace.waited() else { return Span::none() };
-        join(context, &span, self.inferred(context, None, object));
+    /// Opens the deferred span of a create, now that its object is known.
+    pub(super) fn deferred_span(&self, context: &Context, object: &Value) -> Span {
+        let Some(span) = context.trace.take_deferred() else { return Span::none() };
+        join(context, &span, self.infer_cause(context, None, object));
         span
     }
 
     /// Returns the cached object that a request names.
-    fn named(&self, request: &Request) -> Option<std::sync::Arc<Stored>> {
+    fn cached_object(&self, request: &Request) -> Option<std::sync::Arc<Stored>> {
         let target = self.target(&request.info).ok().filter(|target| !target.name.is_empty())?;
         self.cache.get(&target.kind.storage, &self.key(&target.kind, &target.namespace, &target.name))
     }
@@ -91,15 +91,15 @@ fn join(context: &Context, span: &Span, inferred: Option<Cause>) {
             span.attribute(CAUSE, "inferred");
             Origin::Inferred(time)
         }
-        None => Origin::Silent,
+        None => Origin::Unattributed,
     };
-    context.trace.settle(span, origin);
+    context.trace.resolve(span, origin);
 }
 
 /// Describes the request using OpenTelemetry's semantic conventions.
-fn describe(request: &Request, context: &Context) -> trireme_telemetry::Builder {
+fn span_builder(request: &Request, context: &Context) -> trireme_telemetry::Builder {
     let info = &request.info;
-    let (method, route) = (method(&info.verb), info.route());
+    let (method, route) = (http_method(&info.verb), info.route());
     let span = trireme_telemetry::span(format!("{method} {route}"))
         .kind(Kind::Server)
         .attribute(RESOURCE, info.group_resource().to_string())
@@ -118,8 +118,8 @@ fn describe(request: &Request, context: &Context) -> trireme_telemetry::Builder 
     let source = request.source.map(|source| source.to_string()).unwrap_or_default();
     let optional =
         [(NAMESPACE, &info.namespace), (OBJECT, &info.name), (USER_AGENT, &request.user_agent), (CLIENT, &source)];
-    let given = optional.into_iter().filter(|(_, value)| !value.is_empty());
-    given.fold(span, |span, (key, value)| span.attribute(key, value.clone()))
+    let present = optional.into_iter().filter(|(_, value)| !value.is_empty());
+    present.fold(span, |span, (key, value)| span.attribute(key, value.clone()))
 }
 
 /// Resource requests are traced, except for heartbeats.
@@ -128,21 +128,21 @@ fn is_traced(request: &Request) -> bool {
 }
 
 /// Whether the request always needs a span: it has effects, or belongs to a kubectl command or a recorded trace.
-fn needs_span(request: &Request, carried: Option<TraceParent>) -> bool {
+fn needs_span(request: &Request, incoming: Option<TraceParent>) -> bool {
     let info = &request.info;
     // WebSocket clients start these with a GET.
-    let acts = info.writes() || matches!(info.subresource.as_str(), "exec" | "attach" | "portforward");
-    acts || request.session.is_some() || carried.is_some_and(|caller| caller.sampled())
+    let has_effects = info.is_mutating() || matches!(info.subresource.as_str(), "exec" | "attach" | "portforward");
+    has_effects || request.session.is_some() || incoming.is_some_and(|caller| caller.sampled())
 }
 
 /// Whether the request may change objects. Opening a stream to a Pod does not.
 fn writes_objects(request: &Request) -> bool {
     let streams = ["exec", "attach", "portforward", "proxy"];
-    request.info.writes() && !streams.contains(&request.info.subresource.as_str())
+    request.info.is_mutating() && !streams.contains(&request.info.subresource.as_str())
 }
 
 /// The HTTP method for a verb.
-fn method(verb: &str) -> &str {
+fn http_method(verb: &str) -> &str {
     match verb {
         "get" | "list" | "watch" => "GET",
         "create" => "POST",

@@ -6,22 +6,23 @@ use trireme_kinds::Kind;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::gvk::GroupVersionKind;
 use trireme_machinery::meta;
-use trireme_machinery::ownership::same_but_times;
+use trireme_machinery::ownership::eq_ignoring_timestamps;
 use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status};
 
 use super::ObjectBody;
-use super::deletion::is_done;
+use super::deletion_plan::should_delete_during_update;
 use super::engine::{Engine, Target};
 use super::mutation::{self, Admit};
-use super::writing::{Base, Old, Tried, Writing};
+use super::write_op::{AttemptResult, BaseVersion, OldObject, WriteOp};
 use crate::admission::Operation;
 use crate::contract::{Context, LinkedWrite, Stored};
 use crate::error::timed_out;
 use crate::input::options::{WriteOptions, parse_unsigned};
 use crate::input::revision_data;
 
-const MODIFIED: &str = "the object has been modified; please apply your changes to the latest version and try again";
+const OPTIMISTIC_LOCK_MESSAGE: &str =
+    "the object has been modified; please apply your changes to the latest version and try again";
 
 /// Computes the new state of an object.
 #[async_trait]
@@ -31,12 +32,12 @@ pub(crate) trait Change: Send {
     async fn apply(&mut self, old: Option<&Value>) -> Result<Value, Status>;
 
     /// Makes a final check of the new object, after its kind has validated it.
-    async fn allow(&mut self, _new: &Value, _old: &Value) -> Result<(), Status> {
+    async fn validate(&mut self, _new: &Value, _old: &Value) -> Result<(), Status> {
         Ok(())
     }
 
     /// Whether it can create an object of the kind if none exists.
-    fn creates(&self, kind: &Kind) -> bool {
+    fn can_create(&self, kind: &Kind) -> bool {
         kind.rules.create_on_update
     }
 
@@ -47,12 +48,12 @@ pub(crate) trait Change: Send {
 }
 
 /// Decodes an object from a request.
-type Read<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
+type Decode<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
 
 /// A change that replaces the object.
 pub(crate) struct Put<'a> {
     /// Decodes the object again after a conflict. Conflicts are too rare to justify keeping a copy.
-    read: Read<'a>,
+    decode: Decode<'a>,
     object: Option<Value>,
     uid: String,
 }
@@ -60,9 +61,9 @@ pub(crate) struct Put<'a> {
 // === impl Put ===
 
 impl<'a> Put<'a> {
-    pub(crate) fn new(read: Read<'a>) -> Result<Self, Status> {
-        let object = read()?;
-        Ok(Self { read, uid: meta::uid(&object).to_owned(), object: Some(object) })
+    pub(crate) fn new(decode: Decode<'a>) -> Result<Self, Status> {
+        let object = decode()?;
+        Ok(Self { decode, uid: meta::uid(&object).to_owned(), object: Some(object) })
     }
 }
 
@@ -71,7 +72,7 @@ impl Change for Put<'_> {
     async fn apply(&mut self, _old: Option<&Value>) -> Result<Value, Status> {
         match self.object.take() {
             Some(object) => Ok(object),
-            None => (self.read)(),
+            None => (self.decode)(),
         }
     }
 
@@ -99,50 +100,50 @@ impl Engine {
         options: &WriteOptions,
         admit: Admit,
     ) -> Result<Updated, Status> {
-        let write = self.updating(context, target, subresource, options, admit);
+        let write = self.begin_update(context, target, subresource, options, admit);
         let key = self.key(&target.kind, &target.namespace, &target.name);
         let mut base = write.base(&key).await?;
         while !context.remaining().is_zero() {
             base = match self.try_update(&write, &key, &base, change, options).await {
                 Ok(Ok(updated)) => return Ok(updated),
-                Ok(Err(moved)) => moved,
-                Err(rejection) => write.newer(&key, &base, rejection).await?,
+                Ok(Err(newer)) => newer,
+                Err(rejection) => write.retry_base(&key, &base, rejection).await?,
             };
         }
         Err(timed_out())
     }
 
     /// The write of an update.
-    pub(super) fn updating<'a>(
+    pub(super) fn begin_update<'a>(
         &'a self,
         context: &'a Context,
         target: &'a Target,
         subresource: &'a str,
         options: &WriteOptions,
         admit: Admit,
-    ) -> Writing<'a> {
-        Writing {
+    ) -> WriteOp<'a> {
+        WriteOp {
             engine: self,
             context,
             target,
             operation: Operation::Update,
             subresource,
-            options: options.object("UpdateOptions"),
+            options: options.to_object("UpdateOptions"),
             dry_run: options.dry_run,
             admit,
-            may_drop_managers: !options.owned,
-            sent: Default::default(),
+            may_drop_managed_fields: !options.is_apply,
+            reached_store: Default::default(),
         }
     }
 
     async fn try_update(
         &self,
-        write: &Writing<'_>,
+        write: &WriteOp<'_>,
         key: &str,
-        base: &Base,
+        base: &BaseVersion,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> Tried<Updated> {
+    ) -> AttemptResult<Updated> {
         let target = write.target;
         let Some(stored) = &base.stored else {
             return self.create_on_update(write, key, change, options).await;
@@ -159,15 +160,15 @@ impl Engine {
         }
         write.mutate(&mut new, Some(&old)).await?;
         check_version(target, &mut new, stored)?;
-        keep_system_fields(&mut new, &old);
+        preserve_system_fields(&mut new, &old);
         let linked_writes = write.validate(&mut new, Some((stored, &old))).await?;
-        change.allow(&new, &old).await?;
+        change.validate(&new, &old).await?;
 
-        if same(&new, &old) {
+        if is_unchanged(&new, &old) {
             // The update is a no-op, but the cache may be stale, and a stale version must not be returned.
-            let newest = if base.fresh { base.stored.clone() } else { write.newest(key).await?.stored };
+            let newest = if base.is_latest { base.stored.clone() } else { write.read_latest(key).await?.stored };
             let Some(current) = newest.as_ref().filter(|newest| newest.revision == stored.revision) else {
-                return Ok(Err(Base { stored: newest, fresh: true }));
+                return Ok(Err(BaseVersion { stored: newest, is_latest: true }));
             };
             if !self.is_stale(&target.kind, current, &old).await? {
                 let object = self.response_object(&target.kind, stored.clone()).await?;
@@ -185,13 +186,13 @@ impl Engine {
     /// Creates the missing target of an update, if the change allows that.
     async fn create_on_update(
         &self,
-        write: &Writing<'_>,
+        write: &WriteOp<'_>,
         key: &str,
         change: &mut dyn Change,
         options: &WriteOptions,
-    ) -> Tried<Updated> {
+    ) -> AttemptResult<Updated> {
         let target = write.target;
-        if !write.subresource.is_empty() || !change.creates(&target.kind) {
+        if !write.subresource.is_empty() || !change.can_create(&target.kind) {
             return Err(target.not_found());
         }
         if let Some(uid) = change.uid() {
@@ -204,7 +205,7 @@ impl Engine {
             Ok(object) => Ok(Ok(Updated { object, created: true })),
             // Another client created it first, so update that object.
             Err(rejection) if rejection.reason == Reason::AlreadyExists => {
-                let newest = write.newest(key).await?;
+                let newest = write.read_latest(key).await?;
                 if newest.stored.is_some() { Ok(Err(newest)) } else { Err(rejection) }
             }
             Err(rejection) => Err(rejection),
@@ -214,22 +215,23 @@ impl Engine {
     /// Writes the updated object, or deletes it if nothing blocks its deletion any more.
     async fn write_update(
         &self,
-        write: &Writing<'_>,
+        write: &WriteOp<'_>,
         key: &str,
-        old: Old<'_>,
+        old: OldObject<'_>,
         new: Value,
         mut linked_writes: Vec<LinkedWrite>,
-    ) -> Tried<Updated> {
-        let (kind, (_, before)) = (&write.target.kind, old);
-        let (new, last) = if is_done(kind, &new, before) {
-            linked_writes.extend(self.linked_writes_for(kind)?.map(|hooks| hooks.delete(before)).unwrap_or_default());
-            (None, Some(self.as_if_stored(kind, new).await?))
+    ) -> AttemptResult<Updated> {
+        let (kind, (_, old_value)) = (&write.target.kind, old);
+        let (new, last) = if should_delete_during_update(kind, &new, old_value) {
+            linked_writes
+                .extend(self.linked_writes_for(kind)?.map(|hooks| hooks.delete(old_value)).unwrap_or_default());
+            (None, Some(self.round_trip(kind, new).await?))
         } else {
             (Some(new), None)
         };
         let stored = match write.replace(key, old, new, linked_writes).await? {
             Ok(stored) => stored,
-            Err(moved) => return Ok(Err(moved)),
+            Err(newer) => return Ok(Err(newer)),
         };
         let object = match last {
             // The response is the object's last state, without its finalizers.
@@ -280,25 +282,25 @@ fn check_version(target: &Target, new: &mut Value, stored: &Stored) -> Result<()
     if let Err(reason) = parse_unsigned(requested) {
         return Err(Status::failure(500, Reason::Unknown, reason));
     }
-    Err(Status::conflict(&target.resource(), &target.name, MODIFIED))
+    Err(Status::conflict(&target.resource(), &target.name, OPTIMISTIC_LOCK_MESSAGE))
 }
 
 /// An update cannot clear the fields that the API server maintains. Validation rejects one that would start a deletion.
-fn keep_system_fields(new: &mut Value, old: &Value) {
+fn preserve_system_fields(new: &mut Value, old: &Value) {
     let Some(metadata) = new.get_mut("metadata").and_then(Value::as_object_mut) else { return };
-    let before =
+    let old_field =
         |key: &str| old.get("metadata").and_then(|metadata| metadata.get(key)).filter(|value| !value.is_null());
     metadata.remove("selfLink");
     if metadata.get("uid").and_then(Value::as_str).unwrap_or_default().is_empty()
-        && let Some(uid) = before("uid")
+        && let Some(uid) = old_field("uid")
     {
         metadata.insert("uid".to_owned(), uid.clone());
     }
     for key in ["creationTimestamp", "deletionTimestamp"] {
-        metadata.extend(before(key).map(|time| (key.to_owned(), time.clone())));
+        metadata.extend(old_field(key).map(|time| (key.to_owned(), time.clone())));
     }
     if metadata.get("deletionGracePeriodSeconds").is_none_or(Value::is_null)
-        && let Some(grace) = before("deletionGracePeriodSeconds")
+        && let Some(grace) = old_field("deletionGracePeriodSeconds")
     {
         metadata.insert("deletionGracePeriodSeconds".to_owned(), grace.clone());
     }
@@ -314,36 +316,36 @@ pub(super) fn prepare(context: &Context, kind: &Kind, subresource: &str, new: &m
 }
 
 /// Validates the new state of an object or its `subresource`.
-pub(super) fn errors(
+pub(super) fn validation_errors(
     context: &Context,
     kind: &Kind,
     subresource: &str,
     new: &Value,
-    (stored, old): Old<'_>,
+    (stored, old): OldObject<'_>,
 ) -> ErrorList {
     let mut errors = mutation::with_kind_context(context, |hooks| match subresource {
         "binding" => Vec::new(),
         _ => kind.validate_subresource(subresource, new, old, hooks),
     });
-    errors.extend(revision_data::changed(context, kind, new, stored));
+    errors.extend(revision_data::check_unchanged(context, kind, new, stored));
     errors
 }
 
 /// Whether two objects are stored identically, apart from their managers' timestamps.
-fn same(new: &Value, old: &Value) -> bool {
+fn is_unchanged(new: &Value, old: &Value) -> bool {
     if new["metadata"]["managedFields"] == old["metadata"]["managedFields"] {
         return new == old;
     }
-    same_but_times(new, old)
+    eq_ignoring_timestamps(new, old)
 }
 
-fn uid_conflict(target: &Target, key: &str, wanted: &str, found: &str) -> Status {
-    Status::conflict(&target.resource(), &target.name, precondition_failed(key, "UID", wanted, found))
+fn uid_conflict(target: &Target, key: &str, expected: &str, found: &str) -> Status {
+    Status::conflict(&target.resource(), &target.name, precondition_failed(key, "UID", expected, found))
 }
 
 /// Upstream's storage message for an object at a key whose `field` does not match the precondition.
-pub(crate) fn precondition_failed(key: &str, field: &str, wanted: &str, found: &str) -> String {
-    let reason = format!("Precondition failed: {field} in precondition: {wanted}, {field} in object meta: {found}");
+pub(crate) fn precondition_failed(key: &str, field: &str, expected: &str, found: &str) -> String {
+    let reason = format!("Precondition failed: {field} in precondition: {expected}, {field} in object meta: {found}");
     invalid_object(key, &reason)
 }
 

@@ -13,12 +13,12 @@ use trireme_machinery::status::Status;
 use super::engine::Engine;
 use super::{ListResponse, ObjectBody, mutation};
 use crate::contract::Stored;
-use crate::conversion::{Converter, is_by_webhook};
+use crate::conversion::{Converter, uses_webhook};
 use crate::storage::codec::{self, Codec};
 
 impl Engine {
     /// A kind in one of its versions, served or not; None if it has no such version.
-    pub(super) fn kind_in(&self, kind: &Kind, api_version: &str) -> Option<Arc<Kind>> {
+    pub(super) fn kind_in_version(&self, kind: &Kind, api_version: &str) -> Option<Arc<Kind>> {
         if kind.custom.is_some() {
             return self.codec(kind).ok()?.versions.iter().find(|other| other.api_version() == api_version).cloned();
         }
@@ -40,11 +40,11 @@ impl Engine {
     }
 
     /// Converts an object to the storage version.
-    pub(crate) async fn to_stored(&self, kind: &Kind, stored: &Kind, object: Value) -> Result<Value, Status> {
+    pub(crate) async fn to_storage_version(&self, kind: &Kind, stored: &Kind, object: Value) -> Result<Value, Status> {
         if kind.api_version() == stored.api_version() {
             return Ok(object);
         }
-        self.parts()?.converter.convert(kind, stored, object).await
+        self.components()?.converter.convert(kind, stored, object).await
     }
 
     /// Whether an object just read from the store would now be stored differently: with another encryption key, in
@@ -56,36 +56,36 @@ impl Engine {
             return Ok(true);
         }
         let Some(raw) = &stored.raw else { return Ok(false) };
-        Ok(codec::value(&self.to_stored(kind, &storage, object.clone()).await?) != *raw)
+        Ok(codec::value(&self.to_storage_version(kind, &storage, object.clone()).await?) != *raw)
     }
 
     /// Returns an object that is no longer stored as a read would have returned it.
-    pub(crate) async fn as_if_stored(&self, kind: &Kind, object: Value) -> Result<Value, Status> {
+    pub(crate) async fn round_trip(&self, kind: &Kind, object: Value) -> Result<Value, Status> {
         let stored = self.codec(kind)?.kind.clone();
-        let object = self.to_stored(kind, &stored, object).await?;
-        self.parts()?.converter.convert(&stored, kind, object).await
+        let object = self.to_storage_version(kind, &stored, object).await?;
+        self.components()?.converter.convert(&stored, kind, object).await
     }
 
     /// Returns a stored object, converted to the requested version if a webhook converts it.
     pub(crate) async fn in_version(&self, kind: &Arc<Kind>, stored: Arc<Stored>) -> Result<Arc<Stored>, Status> {
-        if !is_by_webhook(kind) {
+        if !uses_webhook(kind) {
             return Ok(stored);
         }
-        let converted = in_version(&self.parts()?.converter, kind, vec![stored]).await?;
+        let converted = in_version(&self.components()?.converter, kind, vec![stored]).await?;
         converted.into_iter().next().ok_or_else(|| Status::internal("conversion returned no object"))
     }
 
     /// Converts a list to the requested version, all objects together.
     pub(crate) async fn list_in_version(&self, mut list: ListResponse) -> Result<ListResponse, Status> {
-        if is_by_webhook(&list.kind) {
-            list.items = in_version(&self.parts()?.converter, &list.kind, list.items).await?;
+        if uses_webhook(&list.kind) {
+            list.items = in_version(&self.components()?.converter, &list.kind, list.items).await?;
         }
         Ok(list)
     }
 }
 
-/// An object that was not stored, as a read would return it: custom resources get their defaults on every read, such as that of a
-/// status which the write dropped.
+/// An object that was not stored, as a read would return it: custom resources get their defaults on every read, such as
+/// that of a status which the write dropped.
 pub(super) fn dry_run_result(kind: &Kind, mut object: Value) -> ObjectBody {
     if kind.custom.is_some() {
         kind.default(&mut object);
@@ -100,15 +100,17 @@ pub(super) async fn in_version(
     mut stored: Vec<Arc<Stored>>,
 ) -> Result<Vec<Arc<Stored>>, Status> {
     let api_version = kind.api_version();
-    let other: Vec<usize> = (0..stored.len()).filter(|at| stored[*at].type_meta.api_version != api_version).collect();
-    if other.is_empty() {
+    let to_convert: Vec<usize> =
+        (0..stored.len()).filter(|at| stored[*at].type_meta.api_version != api_version).collect();
+    if to_convert.is_empty() {
         return Ok(stored);
     }
-    let converted = converter.by_webhook(kind, other.iter().map(|at| stored[*at].value()).collect()).await?;
+    let converted =
+        converter.convert_with_webhook(kind, to_convert.iter().map(|at| stored[*at].value()).collect()).await?;
     let codec = Codec::new(kind.clone());
-    for (at, object) in other.into_iter().zip(converted) {
+    for (at, object) in to_convert.into_iter().zip(converted) {
         let Stored { key, revision, cause, .. } = &*stored[at];
-        stored[at] = Arc::new(codec.make(key, &object, *revision, cause.clone()));
+        stored[at] = Arc::new(codec.build(key, &object, *revision, cause.clone()));
     }
     Ok(stored)
 }

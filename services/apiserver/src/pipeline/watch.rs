@@ -17,17 +17,17 @@ use super::engine::{Engine, Target};
 use super::limit::Permit;
 use super::read::Freshness;
 use super::versions;
-use crate::cache::{Begin, Cache, Change, Dispatch, Event, Head, Selection, Subscription, queue};
-use crate::contract::record::AuditGuard;
+use crate::cache::{Cache, Change, Dispatch, Event, Head, Selection, Subscription, WatchStart, queue};
+use crate::contract::audit::AuditGuard;
 use crate::contract::{Context, Stored};
-use crate::conversion::{Converter, is_by_webhook};
-use crate::flowcontrol::Watching;
+use crate::conversion::{Converter, uses_webhook};
+use crate::flowcontrol::WatchGuard;
 use crate::input::options::ListOptions;
 
 /// How often a watcher that wants bookmarks gets one.
 const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long before its end a watch sends a last bookmark.
-const LAST_BOOKMARK: Duration = Duration::from_secs(2);
+const FINAL_BOOKMARK_LEAD: Duration = Duration::from_secs(2);
 
 /// How long after its timeout a watch may still be blocked on a client that does not read.
 const STALL_GRACE: Duration = Duration::from_secs(5);
@@ -52,28 +52,28 @@ pub(crate) struct Watcher {
     /// The kind in the requested version.
     pub(crate) kind: Arc<Kind>,
     heads: watch::Receiver<Head>,
-    ready: VecDeque<WatchItem>,
+    buffer: VecDeque<WatchItem>,
     events: queue::Receiver,
-    /// Everything up to this revision was delivered or is in `ready`.
-    reached: i64,
-    end: Instant,
+    /// Everything up to this revision was delivered or is in `buffer`.
+    revision: i64,
+    deadline: Instant,
     /// When the next bookmark is due.
-    bookmark: Option<Instant>,
+    bookmark_at: Option<Instant>,
     /// The timer for the end or the next bookmark. It is reused so that an event does not create a timer per watcher.
     timer: Pin<Box<Sleep>>,
     /// The revisions of pending progress requests, in order. Each gets its own response.
-    requested: VecDeque<i64>,
+    progress_requests: VecDeque<i64>,
     ended: bool,
     /// Set if a webhook converts the objects.
     converter: Option<Converter>,
     /// Buffers events whose selected fields are known only after webhook conversion.
     unfiltered: Option<UnfilteredEvents>,
     /// Counts this watch, since writes cost more the more watchers there are.
-    pub(super) counted: Option<Watching>,
+    pub(super) flow_guard: Option<WatchGuard>,
     /// Records the watch's end.
-    pub(super) ending: Option<AuditGuard>,
+    pub(super) audit_guard: Option<AuditGuard>,
     /// Dropped once the initial events have been delivered.
-    begins: Option<oneshot::Sender<()>>,
+    initial_events_sent: Option<oneshot::Sender<()>>,
 }
 
 // === impl Engine ===
@@ -87,94 +87,94 @@ impl Engine {
         options: &ListOptions,
     ) -> Result<Watcher, Status> {
         let selection = Arc::new(self.selection(target, options)?);
-        let early = before_conversion(&target.kind, &selection).map(Arc::new);
-        let taken = early.as_ref().unwrap_or(&selection);
-        let (begin, fresh) = begin(options);
-        self.fresh_cache(context, fresh).await?;
-        let begin = begin.unwrap_or_else(|| Begin::After(self.cache.head().revision));
-        let subscribed = self.cache.subscribe(&target.kind.storage, taken.clone(), begin).await?;
+        let prefilter = before_conversion(&target.kind, &selection).map(Arc::new);
+        let subscribed_selection = prefilter.as_ref().unwrap_or(&selection);
+        let (start, freshness) = start_position(options);
+        self.wait_for_freshness(context, freshness).await?;
+        let start = start.unwrap_or_else(|| WatchStart::After(self.cache.head().revision));
+        let subscribed = self.cache.subscribe(&target.kind.storage, subscribed_selection.clone(), start).await?;
         // Checked after subscribing. An object that becomes unreadable later ends the watch.
         if let Some((snapshot, _)) = self.cache.snapshot(&target.kind.storage) {
-            snapshot.check(taken)?;
+            snapshot.check_readable(subscribed_selection)?;
         }
-        let requested = options.timeout.filter(|time| !time.is_zero()).map(|time| time.min(MAX_DURATION));
-        let time = requested.unwrap_or_else(|| self.min_watch.mul_f64(rand::rng().random_range(1.0..2.0)));
-        let mut watcher = Watcher::new(target.kind.clone(), &self.cache, Instant::now() + time);
-        watcher.bookmark = options.bookmarks.then(|| next_bookmark(watcher.end));
-        if is_by_webhook(&target.kind) {
-            watcher.converter = Some(self.parts()?.converter.clone());
+        let requested = options.timeout.filter(|timeout| !timeout.is_zero()).map(|timeout| timeout.min(MAX_DURATION));
+        let duration = requested.unwrap_or_else(|| self.min_watch_timeout.mul_f64(rand::rng().random_range(1.0..2.0)));
+        let mut watcher = Watcher::new(target.kind.clone(), &self.cache, Instant::now() + duration);
+        watcher.bookmark_at = options.bookmarks.then(|| next_bookmark(watcher.deadline));
+        if uses_webhook(&target.kind) {
+            watcher.converter = Some(self.components()?.converter.clone());
         }
-        watcher.unfiltered = early.is_some().then(|| UnfilteredEvents::new(selection.clone()));
+        watcher.unfiltered = prefilter.is_some().then(|| UnfilteredEvents::new(selection.clone()));
         match subscribed {
             Err(too_old) => {
                 let text = format!("too old resource version: {} ({})", too_old.requested, too_old.oldest);
                 watcher.fail(Status::expired(text));
             }
-            Ok(subscription) => watcher.begin(subscription, taken, &selection, options).await?,
+            Ok(subscription) => watcher.attach(subscription, subscribed_selection, &selection, options).await?,
         }
         Ok(watcher)
     }
 }
 
 /// Returns where a watch starts, and how fresh the cache must be. `None` starts at the cache's latest revision by then.
-fn begin(options: &ListOptions) -> (Option<Begin>, Freshness) {
+fn start_position(options: &ListOptions) -> (Option<WatchStart>, Freshness) {
     match (options.initial_events, options.revision) {
-        (Some(true), revision) => (Some(Begin::Now), Freshness::of(revision)),
-        (Some(false), None | Some(0)) => (None, Freshness::Newest),
-        (None, None) => (Some(Begin::Now), Freshness::Newest),
-        (None, Some(0)) => (Some(Begin::Now), Freshness::Any),
-        (_, Some(revision)) => (Some(Begin::After(i64::try_from(revision).unwrap_or(i64::MAX))), Freshness::Any),
+        (Some(true), revision) => (Some(WatchStart::Now), Freshness::from_revision(revision)),
+        (Some(false), None | Some(0)) => (None, Freshness::Linearizable),
+        (None, None) => (Some(WatchStart::Now), Freshness::Linearizable),
+        (None, Some(0)) => (Some(WatchStart::Now), Freshness::Any),
+        (_, Some(revision)) => (Some(WatchStart::After(i64::try_from(revision).unwrap_or(i64::MAX))), Freshness::Any),
     }
 }
 
 // === impl Watcher ===
 
 impl Watcher {
-    /// Creates a watcher that yields nothing until `end`.
-    fn new(kind: Arc<Kind>, cache: &Cache, end: Instant) -> Self {
+    /// Creates a watcher that yields nothing until `deadline`.
+    fn new(kind: Arc<Kind>, cache: &Cache, deadline: Instant) -> Self {
         Self {
             kind,
-            heads: cache.heads(),
-            ready: VecDeque::new(),
+            heads: cache.watch_head(),
+            buffer: VecDeque::new(),
             events: queue::channel().1,
-            reached: 0,
-            end,
-            bookmark: None,
-            timer: Box::pin(sleep_until(end)),
-            requested: VecDeque::new(),
+            revision: 0,
+            deadline,
+            bookmark_at: None,
+            timer: Box::pin(sleep_until(deadline)),
+            progress_requests: VecDeque::new(),
             ended: false,
             converter: None,
             unfiltered: None,
-            counted: None,
-            ending: None,
-            begins: None,
+            flow_guard: None,
+            audit_guard: None,
+            initial_events_sent: None,
         }
     }
 
     /// Attaches a subscription: its initial objects, its backlog and its future events. The subscription is for
-    /// `taken`, which `selection` narrows.
-    async fn begin(
+    /// `subscribed_selection`, which `selection` narrows.
+    async fn attach(
         &mut self,
         subscription: Subscription,
-        taken: &Selection,
+        subscribed_selection: &Selection,
         selection: &Selection,
         options: &ListOptions,
     ) -> Result<(), Status> {
         if let Some(snapshot) = &subscription.snapshot {
-            let mut held: Vec<Arc<Stored>> = snapshot.select(taken).cloned().collect();
+            let mut objects: Vec<Arc<Stored>> = snapshot.select(subscribed_selection).cloned().collect();
             if let (Some(_), Some(converter)) = (&self.unfiltered, &self.converter) {
-                held = versions::in_version(converter, &self.kind, held).await?;
-                held.retain(|object| selection.holds(object));
+                objects = versions::in_version(converter, &self.kind, objects).await?;
+                objects.retain(|object| selection.selects(object));
             }
-            self.ready.extend(held.into_iter().map(|object| WatchItem::Event(Change::Added, object)));
+            self.buffer.extend(objects.into_iter().map(|object| WatchItem::Event(Change::Added, object)));
             if options.initial_events == Some(true) && options.bookmarks {
-                self.ready.push_back(WatchItem::Bookmark(subscription.revision, true));
+                self.buffer.push_back(WatchItem::Bookmark(subscription.revision, true));
             }
         }
         for (change, event) in subscription.backlog {
-            self.take(Dispatch::Event(change, event));
+            self.enqueue(Dispatch::Event(change, event));
         }
-        self.reached = subscription.revision;
+        self.revision = subscription.revision;
         self.events = subscription.events;
         Ok(())
     }
@@ -182,30 +182,30 @@ impl Watcher {
     /// When a listener must drop this watcher. [`Self::next`] honours the timeout, but is not called while the client's
     /// connection is full.
     pub(crate) fn stall_deadline(&self) -> Instant {
-        self.end + STALL_GRACE
+        self.deadline + STALL_GRACE
     }
 
     /// Ends the watch with this error.
     fn fail(&mut self, status: Status) {
-        self.ready.push_back(WatchItem::Error(Box::new(status)));
+        self.buffer.push_back(WatchItem::Error(Box::new(status)));
         self.ended = true;
     }
 
     /// Requests a progress notification once everything up to `revision` is delivered. Each request gets its own
     /// response, because clients count them.
     pub(crate) fn request_progress(&mut self, revision: i64) {
-        self.requested.push_back(revision);
+        self.progress_requests.push_back(revision);
     }
 
     /// Holds the request's slot until the initial events are delivered, unless the client does not read them in time.
-    pub(super) fn begins_from(&mut self, permit: Permit, deadline: Instant) {
-        if self.ready.is_empty() {
+    pub(super) fn hold_until_initial_events(&mut self, permit: Permit, deadline: Instant) {
+        if self.buffer.is_empty() {
             return;
         }
-        let (begins, started) = oneshot::channel();
-        self.begins = Some(begins);
+        let (initial_events_sent, sent) = oneshot::channel();
+        self.initial_events_sent = Some(initial_events_sent);
         tokio::spawn(async move {
-            let _ = timeout_at(deadline, started).await;
+            let _ = timeout_at(deadline, sent).await;
             drop(permit);
         });
     }
@@ -215,20 +215,20 @@ impl Watcher {
         loop {
             self.filter_converted().await;
             self.convert().await;
-            if let Some(item) = self.ready.pop_front() {
+            if let Some(item) = self.buffer.pop_front() {
                 return Some(item);
             }
-            self.begins = None;
+            self.initial_events_sent = None;
             let now = Instant::now();
-            if self.ended || self.end <= now {
-                drop(self.ending.take());
+            if self.ended || self.deadline <= now {
+                drop(self.audit_guard.take());
                 return None;
             }
             // Everything dispatched before this revision was published is now in the channel.
             let head = self.heads.borrow_and_update().revision;
             match self.events.try_recv() {
                 Ok(dispatch) => {
-                    self.take(dispatch);
+                    self.enqueue(dispatch);
                     continue;
                 }
                 // The watcher was too slow and was disconnected. It missed events up to that revision, so do not report
@@ -239,26 +239,26 @@ impl Watcher {
                 }
                 Err(TryRecvError::Empty) => {}
             }
-            self.reached = self.reached.max(head);
-            if self.requested.pop_front_if(|requested| *requested <= self.reached).is_some() {
-                return Some(WatchItem::Progress(self.reached));
+            self.revision = self.revision.max(head);
+            if self.progress_requests.pop_front_if(|requested| *requested <= self.revision).is_some() {
+                return Some(WatchItem::Progress(self.revision));
             }
-            if self.bookmark.is_some_and(|due| due <= now) {
-                self.bookmark = Some(next_bookmark(self.end));
-                return Some(WatchItem::Bookmark(self.reached, false));
+            if self.bookmark_at.is_some_and(|due| due <= now) {
+                self.bookmark_at = Some(next_bookmark(self.deadline));
+                return Some(WatchItem::Bookmark(self.revision, false));
             }
-            let due = self.bookmark.map_or(self.end, |due| due.min(self.end));
+            let due = self.bookmark_at.map_or(self.deadline, |due| due.min(self.deadline));
             if self.timer.deadline() != due {
                 self.timer.as_mut().reset(due);
             }
             tokio::select! {
                 biased;
                 dispatch = self.events.recv() => match dispatch {
-                    Some(dispatch) => self.take(dispatch),
+                    Some(dispatch) => self.enqueue(dispatch),
                     None => self.ended = true,
                 },
                 () = &mut self.timer => {}
-                changed = self.heads.changed(), if !self.requested.is_empty() => self.ended |= changed.is_err(),
+                changed = self.heads.changed(), if !self.progress_requests.is_empty() => self.ended |= changed.is_err(),
             }
         }
     }
@@ -268,7 +268,7 @@ impl Watcher {
     async fn filter_converted(&mut self) {
         let (Some(unfiltered), Some(converter)) = (&self.unfiltered, &self.converter) else { return };
         match unfiltered.filter_converted(converter, &self.kind).await {
-            Ok(result) => self.ready.extend(result.iter().map(|(change, event)| item(*change, event))),
+            Ok(result) => self.buffer.extend(result.iter().map(|(change, event)| watch_item(*change, event))),
             Err(status) => self.fail(status),
         }
         self.unfiltered.iter_mut().for_each(UnfilteredEvents::clear);
@@ -278,49 +278,49 @@ impl Watcher {
     async fn convert(&mut self) {
         let Some(converter) = &self.converter else { return };
         // Later events were converted with this one, or will be when one of them reaches the front.
-        if let Some(WatchItem::Event(_, first)) = self.ready.front()
+        if let Some(WatchItem::Event(_, first)) = self.buffer.front()
             && first.type_meta.api_version == self.kind.api_version()
         {
             return;
         }
-        let stored = self.ready.iter().filter_map(|item| match item {
+        let stored = self.buffer.iter().filter_map(|item| match item {
             WatchItem::Event(_, stored) => Some(stored.clone()),
             _ => None,
         });
         match versions::in_version(converter, &self.kind, stored.collect()).await {
             Ok(converted) => {
-                let events = self.ready.iter_mut().filter_map(|item| match item {
+                let events = self.buffer.iter_mut().filter_map(|item| match item {
                     WatchItem::Event(_, stored) => Some(stored),
                     _ => None,
                 });
                 events.zip(converted).for_each(|(stored, converted)| *stored = converted);
             }
             Err(status) => {
-                self.ready = VecDeque::from([WatchItem::Error(Box::new(status))]);
+                self.buffer = VecDeque::from([WatchItem::Error(Box::new(status))]);
                 self.ended = true;
             }
         }
     }
 
     /// Returns the next item if one is ready.
-    pub(crate) fn ready(&mut self) -> Option<WatchItem> {
+    pub(crate) fn try_next(&mut self) -> Option<WatchItem> {
         if self.converter.is_some() {
             return None;
         }
-        if self.ready.is_empty()
+        if self.buffer.is_empty()
             && !self.ended
             && let Ok(dispatch) = self.events.try_recv()
         {
-            self.take(dispatch);
+            self.enqueue(dispatch);
         }
-        self.ready.pop_front()
+        self.buffer.pop_front()
     }
 
-    fn take(&mut self, dispatch: Dispatch) {
+    fn enqueue(&mut self, dispatch: Dispatch) {
         match dispatch {
             Dispatch::Event(change, event) => match &mut self.unfiltered {
                 Some(unfiltered) => unfiltered.push(event),
-                None => self.ready.push_back(item(change, &event)),
+                None => self.buffer.push_back(watch_item(change, &event)),
             },
             Dispatch::Expired => {
                 self.fail(Status::expired("The resourceVersion for the provided watch is too old."));
@@ -330,15 +330,15 @@ impl Watcher {
 }
 
 /// Bookmarks come once a minute, and shortly before the end.
-fn next_bookmark(end: Instant) -> Instant {
+fn next_bookmark(deadline: Instant) -> Instant {
     let now = Instant::now();
-    match end.checked_sub(LAST_BOOKMARK) {
+    match deadline.checked_sub(FINAL_BOOKMARK_LEAD) {
         Some(last) if last > now => last.min(now + BOOKMARK_INTERVAL),
-        _ => end + BOOKMARK_INTERVAL,
+        _ => deadline + BOOKMARK_INTERVAL,
     }
 }
 
-fn item(change: Change, event: &Event) -> WatchItem {
+fn watch_item(change: Change, event: &Event) -> WatchItem {
     WatchItem::Event(change, event.object_for(change))
 }
 
@@ -347,33 +347,33 @@ mod tests {
     use trireme_kinds::Registry;
 
     use super::*;
-    use crate::cache::testing::{TIMEOUT, synced};
+    use crate::cache::testing::{TIMEOUT, synced_cache};
     use crate::storage::follow::Feed;
 
     /// A watcher of ConfigMaps, for a minute.
-    fn watcher(cache: &Cache, events: queue::Receiver, reached: i64) -> Watcher {
+    fn watcher(cache: &Cache, events: queue::Receiver, revision: i64) -> Watcher {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
-        Watcher { events, reached, ..Watcher::new(kind, cache, Instant::now() + TIMEOUT) }
+        Watcher { events, revision, ..Watcher::new(kind, cache, Instant::now() + TIMEOUT) }
     }
 
     /// A client that resumed after such a revision would never see the events it missed.
     #[tokio::test]
     async fn disconnected_watcher_gets_no_bookmark() {
-        let (cache, _feed) = synced(5).await;
+        let (cache, _feed) = synced_cache(5).await;
         let (sender, events) = queue::channel();
         drop(sender);
         let mut watcher = watcher(&cache, events, 3);
-        watcher.bookmark = Some(Instant::now());
+        watcher.bookmark_at = Some(Instant::now());
         watcher.request_progress(4);
-        let reported = watcher.next().await;
-        assert!(reported.is_none(), "{reported:?}");
+        let item = watcher.next().await;
+        assert!(item.is_none(), "{item:?}");
     }
 
     #[tokio::test]
     async fn each_progress_request_gets_a_response() {
-        let (cache, feed) = synced(5).await;
+        let (cache, feed) = synced_cache(5).await;
         let selection = Arc::new(Selection::all("/registry/configmaps/"));
-        let subscribed = cache.subscribe("configmaps", selection, Begin::Now).await.unwrap().unwrap();
+        let subscribed = cache.subscribe("configmaps", selection, WatchStart::Now).await.unwrap().unwrap();
         let mut watcher = watcher(&cache, subscribed.events, subscribed.revision);
         for revision in [7, 7, 8] {
             watcher.request_progress(revision);
@@ -394,7 +394,7 @@ mod tests {
 
     #[tokio::test]
     async fn watch_times_out_despite_pending_events() {
-        let (cache, _feed) = synced(5).await;
+        let (cache, _feed) = synced_cache(5).await;
         let (sender, events) = queue::channel();
         let mut watcher = watcher(&cache, events, 5);
         tokio::time::pause();

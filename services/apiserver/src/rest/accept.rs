@@ -19,7 +19,7 @@ pub(crate) enum Format {
 
 /// Which representation of the objects a response contains.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) enum Shape {
+pub(crate) enum Representation {
     /// The objects.
     #[default]
     Object,
@@ -33,24 +33,24 @@ pub(crate) enum Shape {
 
 /// How a response is encoded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(crate) struct Form {
+pub(crate) struct Encoding {
     /// The wire format.
     pub(crate) format: Format,
     /// The representation.
-    pub(crate) shape: Shape,
+    pub(crate) shape: Representation,
     /// Whether to pretty-print.
     pub(crate) pretty: bool,
 }
 
 /// The type of objects in a response, which determines the available forms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Objects {
+pub(crate) enum ObjectType {
     /// A built-in kind.
     Builtin {
         /// Whether the verb may stream.
-        streams: bool,
+        can_stream: bool,
         /// Whether it has Table columns.
-        tables: bool,
+        has_table: bool,
     },
     /// A custom resource. Only its metadata is available as protobuf.
     Custom,
@@ -82,76 +82,79 @@ impl Format {
 }
 
 /// Negotiates the client's preferred form for objects; 406 if none is acceptable.
-pub(crate) fn objects(accept: &str, objects: Objects) -> Result<Form, Status> {
-    if let Objects::Builtin { streams, .. } = objects
-        && !clauses::names_any(accept, &FORMATS.map(Format::media_type))
+pub(crate) fn negotiate_objects(accept: &str, objects: ObjectType) -> Result<Encoding, Status> {
+    if let ObjectType::Builtin { can_stream, .. } = objects
+        && !clauses::lists_any(accept, &FORMATS.map(Format::media_type))
     {
-        return Err(not_routed(streams));
+        return Err(router_not_acceptable(can_stream));
     }
-    let has_tables = !matches!(objects, Objects::Builtin { tables: false, .. });
-    choose(accept, |format, target| match target {
-        None => (objects != Objects::Custom || format != Format::Protobuf).then_some(Shape::Object),
-        Some(target) => shape(format, target).filter(|shape| has_tables || !matches!(shape, Shape::Table(_))),
+    let has_tables = !matches!(objects, ObjectType::Builtin { has_table: false, .. });
+    negotiate(accept, |format, target| match target {
+        None => (objects != ObjectType::Custom || format != Format::Protobuf).then_some(Representation::Object),
+        Some(target) => {
+            representation_for(format, target).filter(|shape| has_tables || !matches!(shape, Representation::Table(_)))
+        }
     })
     .ok_or_else(not_acceptable)
 }
 
 /// Negotiates the form of errors and documents, which have no other representation. Returns `None` if the client
 /// accepts none.
-pub(crate) fn plain(accept: &str) -> Option<Form> {
-    choose(accept, |_, target| target.is_none().then_some(Shape::Object))
+pub(crate) fn negotiate_plain(accept: &str) -> Option<Encoding> {
+    negotiate(accept, |_, target| target.is_none().then_some(Representation::Object))
 }
 
 /// The format of the aggregated discovery document, if the client requests it.
-pub(crate) fn aggregated(accept: &str) -> Option<Format> {
+pub(crate) fn negotiate_aggregated(accept: &str) -> Option<Format> {
     const AGGREGATED: Target<'_> =
         Target { group: "apidiscovery.k8s.io", version: "v2", kind: "APIGroupDiscoveryList" };
-    choose(accept, |_, target| (target == Some(AGGREGATED)).then_some(Shape::Object)).map(|form| form.format)
+    negotiate(accept, |_, target| (target == Some(AGGREGATED)).then_some(Representation::Object))
+        .map(|encoding| encoding.format)
 }
 
 /// Checks that a watch can be encoded in this form; 406 if not.
-pub(crate) fn streams(form: &Form) -> Result<(), Status> {
-    match form.format.stream_type() {
+pub(crate) fn check_streamable(encoding: &Encoding) -> Result<(), Status> {
+    match encoding.format.stream_type() {
         Some(_) => Ok(()),
         None => Err(Status::not_acceptable(FORMATS.into_iter().filter_map(Format::stream_type))),
     }
 }
 
 /// Returns the client's most preferred clause that `offer` supports.
-fn choose(accept: &str, offer: impl Fn(Format, Option<Target<'_>>) -> Option<Shape>) -> Option<Form> {
+fn negotiate(accept: &str, offer: impl Fn(Format, Option<Target<'_>>) -> Option<Representation>) -> Option<Encoding> {
     if accept.is_empty() {
-        return offer(Format::Json, None).map(|shape| Form { shape, ..Form::default() });
+        return offer(Format::Json, None).map(|shape| Encoding { shape, ..Encoding::default() });
     }
-    clauses::read(accept).iter().find_map(|clause| {
-        let streams = clause.parameter("stream");
+    clauses::parse(accept).iter().find_map(|clause| {
+        let stream_parameter = clause.parameter("stream");
         FORMATS
             .into_iter()
-            .filter(|format| clause.takes(*format))
-            .filter(|format| streams.is_none_or(|stream| stream == "watch" && format.stream_type().is_some()))
+            .filter(|format| clause.accepts(*format))
+            .filter(|format| stream_parameter.is_none_or(|stream| stream == "watch" && format.stream_type().is_some()))
             .find_map(|format| {
                 let shape = offer(format, clause.target())?;
-                Some(Form { format, shape, pretty: clause.parameter("pretty") == Some("1") })
+                Some(Encoding { format, shape, pretty: clause.parameter("pretty") == Some("1") })
             })
     })
 }
 
-fn shape(format: Format, target: Target<'_>) -> Option<Shape> {
+fn representation_for(format: Format, target: Target<'_>) -> Option<Representation> {
     let version = match (target.group, target.version) {
         ("meta.k8s.io", "v1") => "v1",
         ("meta.k8s.io", "v1beta1") => "v1beta1",
         _ => return None,
     };
     match target.kind {
-        "Table" if format != Format::Protobuf => Some(Shape::Table(version)),
-        "PartialObjectMetadata" => Some(Shape::Metadata(version)),
-        "PartialObjectMetadataList" => Some(Shape::MetadataList(version)),
+        "Table" if format != Format::Protobuf => Some(Representation::Table(version)),
+        "PartialObjectMetadata" => Some(Representation::Metadata(version)),
+        "PartialObjectMetadataList" => Some(Representation::MetadataList(version)),
         _ => None,
     }
 }
 
 /// The 406 of upstream's router, which considers only media types.
-fn not_routed(streams: bool) -> Status {
-    let streams = FORMATS.into_iter().filter_map(|format| format.stream_type().filter(|_| streams));
+fn router_not_acceptable(can_stream: bool) -> Status {
+    let streams = FORMATS.into_iter().filter_map(|format| format.stream_type().filter(|_| can_stream));
     let all: Vec<&str> = FORMATS.into_iter().map(Format::media_type).chain(streams).collect();
     let message = format!("406: Not Acceptable\n\nAvailable representations: {}", all.join(", "));
     Status::failure(406, Reason::NotAcceptable, message).with_details(Details::default())
@@ -163,7 +166,7 @@ pub(crate) fn not_acceptable() -> Status {
 }
 
 /// Returns 406 if list metadata is requested for a single object, or the reverse.
-pub(super) fn check_shape(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> Result<(), Status> {
+pub(super) fn check_shape(shape: &Representation, kind: Option<&Kind>, is_list: bool) -> Result<(), Status> {
     let Some(kind) = kind else { return Ok(()) };
     let list = if is_list { "List" } else { "" };
     let found = match (&kind.custom, kind.group.split('.').next().unwrap_or_default()) {
@@ -172,10 +175,10 @@ pub(super) fn check_shape(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> 
         (None, package) => format!("*{package}.{}{list}", kind.kind),
     };
     let reason = match (shape, is_list) {
-        (Shape::Metadata(_), true) => {
+        (Representation::Metadata(_), true) => {
             format!("you requested PartialObjectMetadata, but the requested object is a list ({found})")
         }
-        (Shape::MetadataList(_), false) => {
+        (Representation::MetadataList(_), false) => {
             format!("you requested PartialObjectMetadataList, but the requested object is not a list ({found})")
         }
         _ => return Ok(()),
@@ -187,73 +190,86 @@ pub(super) fn check_shape(shape: &Shape, kind: Option<&Kind>, is_list: bool) -> 
 mod tests {
     use super::*;
 
-    const PODS: Objects = Objects::Builtin { streams: true, tables: true };
+    const PODS: ObjectType = ObjectType::Builtin { can_stream: true, has_table: true };
 
-    fn chosen(accept: &str, of: Objects) -> (Format, Shape) {
-        let form = objects(accept, of).unwrap();
-        (form.format, form.shape)
+    fn negotiated(accept: &str, object_type: ObjectType) -> (Format, Representation) {
+        let encoding = negotiate_objects(accept, object_type).unwrap();
+        (encoding.format, encoding.shape)
     }
 
     /// Headers that Kubernetes clients send.
     #[test]
-    fn first_supported_form_wins() {
+    fn first_supported_encoding_wins() {
         let kubectl = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;g=meta.k8s.io,application/json";
-        assert_eq!(chosen(kubectl, PODS), (Format::Json, Shape::Table("v1")));
+        assert_eq!(negotiated(kubectl, PODS), (Format::Json, Representation::Table("v1")));
         let typed = "application/vnd.kubernetes.protobuf,application/json";
-        assert_eq!(chosen(typed, PODS), (Format::Protobuf, Shape::Object));
-        assert_eq!(chosen(typed, Objects::Custom), (Format::Json, Shape::Object));
+        assert_eq!(negotiated(typed, PODS), (Format::Protobuf, Representation::Object));
+        assert_eq!(negotiated(typed, ObjectType::Custom), (Format::Json, Representation::Object));
         let metadata = "application/vnd.kubernetes.protobuf;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,\
                         application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
-        for of in [PODS, Objects::Custom] {
-            assert_eq!(chosen(metadata, of), (Format::Protobuf, Shape::MetadataList("v1")));
+        for object_type in [PODS, ObjectType::Custom] {
+            assert_eq!(negotiated(metadata, object_type), (Format::Protobuf, Representation::MetadataList("v1")));
         }
         let table = "application/vnd.kubernetes.protobuf;as=Table;v=v1;g=meta.k8s.io";
-        assert_eq!(chosen(&format!("{table},application/yaml"), PODS), (Format::Yaml, Shape::Object));
-        assert_eq!(chosen("application/json;q=0.1, application/yaml;q=0.9", PODS).0, Format::Yaml);
-        assert_eq!(chosen("text/html, */*;q=0.1", PODS).0, Format::Json);
-        assert_eq!(chosen("application/vnd.kubernetes.protobuf;stream=watch", PODS).0, Format::Protobuf);
-        assert_eq!(chosen("application/yaml;stream=watch,application/json", PODS).0, Format::Json);
+        assert_eq!(negotiated(&format!("{table},application/yaml"), PODS), (Format::Yaml, Representation::Object));
+        assert_eq!(negotiated("application/json;q=0.1, application/yaml;q=0.9", PODS).0, Format::Yaml);
+        assert_eq!(negotiated("text/html, */*;q=0.1", PODS).0, Format::Json);
+        assert_eq!(negotiated("application/vnd.kubernetes.protobuf;stream=watch", PODS).0, Format::Protobuf);
+        assert_eq!(negotiated("application/yaml;stream=watch,application/json", PODS).0, Format::Json);
     }
 
     #[test]
     fn not_acceptable_errors_match_upstream() {
-        let rejected = |accept: &str, of: Objects| objects(accept, of).unwrap_err().message;
-        let three = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
+        let error_message =
+            |accept: &str, object_type: ObjectType| negotiate_objects(accept, object_type).unwrap_err().message;
+        let media_types = "application/json, application/yaml, application/vnd.kubernetes.protobuf";
         let streams = "application/json;stream=watch, application/vnd.kubernetes.protobuf;stream=watch";
-        let routed = "406: Not Acceptable\n\nAvailable representations";
-        assert_eq!(rejected("text/plain", PODS), format!("{routed}: {three}, {streams}"));
+        let router_prefix = "406: Not Acceptable\n\nAvailable representations";
+        assert_eq!(error_message("text/plain", PODS), format!("{router_prefix}: {media_types}, {streams}"));
         assert_eq!(
-            rejected("application/*", Objects::Builtin { streams: false, tables: true }),
-            format!("{routed}: {three}")
+            error_message("application/*", ObjectType::Builtin { can_stream: false, has_table: true }),
+            format!("{router_prefix}: {media_types}")
         );
-        let only = "only the following media types are accepted";
-        assert_eq!(rejected("text/plain", Objects::Custom), format!("{only}: {three}"));
-        assert_eq!(rejected("application/vnd.kubernetes.protobuf", Objects::Custom), format!("{only}: {three}"));
-        assert_eq!(rejected("application/json;as=Table;v=v9;g=meta.k8s.io", PODS), format!("{only}: {three}"));
+        let handler_prefix = "only the following media types are accepted";
+        assert_eq!(error_message("text/plain", ObjectType::Custom), format!("{handler_prefix}: {media_types}"));
+        assert_eq!(
+            error_message("application/vnd.kubernetes.protobuf", ObjectType::Custom),
+            format!("{handler_prefix}: {media_types}")
+        );
+        assert_eq!(
+            error_message("application/json;as=Table;v=v9;g=meta.k8s.io", PODS),
+            format!("{handler_prefix}: {media_types}")
+        );
         // As in the conformance test "should return a 406 for a backend which does not implement metadata".
-        let review = Objects::Builtin { streams: false, tables: false };
-        assert_eq!(rejected("application/json;as=Table;v=v1;g=meta.k8s.io", review), format!("{only}: {three}"));
-        let yaml = objects("application/yaml", PODS).unwrap();
-        assert_eq!(super::streams(&yaml).unwrap_err().message, format!("{only}: {streams}"));
+        let review = ObjectType::Builtin { can_stream: false, has_table: false };
+        assert_eq!(
+            error_message("application/json;as=Table;v=v1;g=meta.k8s.io", review),
+            format!("{handler_prefix}: {media_types}")
+        );
+        let yaml = negotiate_objects("application/yaml", PODS).unwrap();
+        assert_eq!(super::check_streamable(&yaml).unwrap_err().message, format!("{handler_prefix}: {streams}"));
     }
 
     #[test]
     fn errors_and_documents_are_not_converted() {
         let table = "application/json;as=Table;v=v1;g=meta.k8s.io";
-        assert_eq!(plain(table), None);
-        assert_eq!(plain(&format!("{table},application/yaml")).unwrap().format, Format::Yaml);
-        assert_eq!(plain("").unwrap(), Form::default());
+        assert_eq!(negotiate_plain(table), None);
+        assert_eq!(negotiate_plain(&format!("{table},application/yaml")).unwrap().format, Format::Yaml);
+        assert_eq!(negotiate_plain("").unwrap(), Encoding::default());
     }
 
     #[test]
     fn aggregated_discovery_must_be_requested() {
         let list = "g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-        assert_eq!(aggregated(&format!("application/json;{list},application/json")), Some(Format::Json));
-        assert_eq!(aggregated(&format!("application/vnd.kubernetes.protobuf;{list}")), Some(Format::Protobuf));
+        assert_eq!(negotiate_aggregated(&format!("application/json;{list},application/json")), Some(Format::Json));
+        assert_eq!(
+            negotiate_aggregated(&format!("application/vnd.kubernetes.protobuf;{list}")),
+            Some(Format::Protobuf)
+        );
         for other in
             ["", "application/json", "application/json;g=apidiscovery.k8s.io;v=v2beta1;as=APIGroupDiscoveryList"]
         {
-            assert_eq!(aggregated(other), None, "{other}");
+            assert_eq!(negotiate_aggregated(other), None, "{other}");
         }
     }
 }

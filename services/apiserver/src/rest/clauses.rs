@@ -22,13 +22,13 @@ pub(super) struct Clause<'a> {
 }
 
 /// Parses a header's clauses, most preferred first.
-pub(super) fn read(header: &str) -> Vec<Clause<'_>> {
-    let mut clauses: Vec<Clause<'_>> = header.split(',').filter_map(Clause::read).take(MAX_CLAUSES).collect();
+pub(super) fn parse(header: &str) -> Vec<Clause<'_>> {
+    let mut clauses: Vec<Clause<'_>> = header.split(',').filter_map(Clause::parse).take(MAX_CLAUSES).collect();
     // The comparison is not an ordering (`*/*;q=0.9` and `a/b;q=0.1` each beat the other), so the sort algorithm
     // matters.
     for end in 1..clauses.len() {
         let mut at = end;
-        while at > 0 && clauses[at].is_better(&clauses[at - 1]) {
+        while at > 0 && clauses[at].is_preferred_to(&clauses[at - 1]) {
             clauses.swap(at, at - 1);
             at -= 1;
         }
@@ -38,7 +38,7 @@ pub(super) fn read(header: &str) -> Vec<Clause<'_>> {
 
 /// Whether a clause names one of these media types or `*/*`. Partial wildcards and parameters are ignored, as in
 /// upstream's router, which runs before any other negotiation.
-pub(super) fn names_any(header: &str, media_types: &[&str]) -> bool {
+pub(super) fn lists_any(header: &str, media_types: &[&str]) -> bool {
     header.is_empty()
         || header.split(',').any(|clause| {
             let media = clause.split(';').next().unwrap_or_default().trim_matches(' ');
@@ -49,7 +49,7 @@ pub(super) fn names_any(header: &str, media_types: &[&str]) -> bool {
 // === impl Clause ===
 
 impl<'a> Clause<'a> {
-    fn read(text: &'a str) -> Option<Self> {
+    fn parse(text: &'a str) -> Option<Self> {
         let mut parts = text.split(';');
         let media = parts.next()?.trim_matches(' ');
         let media = match media.split_once('/').unwrap_or((media, "")) {
@@ -68,25 +68,25 @@ impl<'a> Clause<'a> {
         Some(clause)
     }
 
-    fn is_better(&self, other: &Self) -> bool {
+    fn is_preferred_to(&self, other: &Self) -> bool {
         self.quality > other.quality
             || (self.media.0 != "*" && other.media.0 == "*")
             || (self.media.1 != "*" && other.media.1 == "*")
     }
 
     /// Whether the clause accepts this format.
-    pub(super) fn takes(&self, format: Format) -> bool {
+    pub(super) fn accepts(&self, format: Format) -> bool {
         let (kind, sub) = format.media_type().split_once('/').unwrap_or_default();
         match self.media {
             ("*", "*") => true,
-            (wanted, "*") => wanted == kind,
-            wanted => wanted == (kind, sub),
+            (accepted, "*") => accepted == kind,
+            accepted => accepted == (kind, sub),
         }
     }
 
     /// The last value of a parameter.
     pub(super) fn parameter(&self, name: &str) -> Option<&'a str> {
-        self.parameters.iter().rev().find(|(known, _)| *known == name).map(|(_, value)| *value)
+        self.parameters.iter().rev().find(|(key, _)| *key == name).map(|(_, value)| *value)
     }
 
     /// The representation that the clause requests, if any.
@@ -105,12 +105,12 @@ mod tests {
     use super::*;
 
     fn order(header: &str) -> Vec<String> {
-        read(header).iter().map(|clause| format!("{}/{}", clause.media.0, clause.media.1)).collect()
+        parse(header).iter().map(|clause| format!("{}/{}", clause.media.0, clause.media.1)).collect()
     }
 
     /// Matches the order of `goautoneg`, which upstream uses to parse the header.
     #[test]
-    fn the_best_clause_comes_first() {
+    fn sorts_clauses_by_preference() {
         assert_eq!(order("a/b;q=0.1, c/d"), ["c/d", "a/b"]);
         assert_eq!(order("*/*, a/*, a/b"), ["a/b", "a/*", "*/*"]);
         assert_eq!(order("a/b, c/d"), ["a/b", "c/d"]);
@@ -119,11 +119,11 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_those_with_one_value() {
-        let clauses = read("a/b; as=Table ;v=v1;g=;x;y=1=2");
+    fn ignores_malformed_parameters() {
+        let clauses = parse("a/b; as=Table ;v=v1;g=;x;y=1=2");
         assert_eq!(clauses[0].target(), Some(Target { group: "", version: "v1", kind: "Table" }));
         assert_eq!((clauses[0].parameter("x"), clauses[0].parameter("y")), (None, None));
-        assert_eq!(read("a/b;q=x")[0].quality, 0.0);
-        assert_eq!(read("a/b;stream=watch")[0].target(), None);
+        assert_eq!(parse("a/b;q=x")[0].quality, 0.0);
+        assert_eq!(parse("a/b;stream=watch")[0].target(), None);
     }
 }

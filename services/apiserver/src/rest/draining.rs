@@ -13,37 +13,39 @@ const API_SERVER_AGENT: &str = "kube-apiserver/";
 
 /// Tracks the requests in flight. Clones share the state.
 #[derive(Clone, Default)]
-pub(crate) struct Draining {
-    has_begun: CancellationToken,
-    served: TaskTracker,
+pub(crate) struct Drain {
+    started: CancellationToken,
+    in_flight: TaskTracker,
 }
 
 /// A request that counts as in flight until this is dropped.
 pub(super) struct ActiveRequest {
     /// Shutdown does not wait for long-running requests.
-    _counted: Option<TaskTrackerToken>,
+    _token: Option<TaskTrackerToken>,
 }
 
-// === impl Draining ===
+// === impl Drain ===
 
-impl Draining {
+impl Drain {
     /// Stops admitting requests, and waits for those in flight to finish.
-    pub(crate) async fn begin(&self) {
-        self.has_begun.cancel();
-        self.served.close();
-        self.served.wait().await;
+    pub(crate) async fn drain(&self) {
+        self.started.cancel();
+        self.in_flight.close();
+        self.in_flight.wait().await;
     }
 
     /// Admits a request, or returns `None` if draining has begun.
-    pub(super) fn enter(&self, request: &Request) -> Option<ActiveRequest> {
+    pub(super) fn admit(&self, request: &Request) -> Option<ActiveRequest> {
         let path = &request.info.path;
-        if EXEMPT_PATHS.iter().any(|page| path.starts_with(page)) || request.user_agent.starts_with(API_SERVER_AGENT) {
-            return Some(ActiveRequest { _counted: None });
+        if EXEMPT_PATHS.iter().any(|prefix| path.starts_with(prefix))
+            || request.user_agent.starts_with(API_SERVER_AGENT)
+        {
+            return Some(ActiveRequest { _token: None });
         }
         // Count before checking, or the last request could be missed.
-        let counted = self.served.token();
+        let token = self.in_flight.token();
         let is_counted = !is_long_running(&request.info);
-        (!self.has_begun.is_cancelled()).then(|| ActiveRequest { _counted: Some(counted).filter(|_| is_counted) })
+        (!self.started.is_cancelled()).then(|| ActiveRequest { _token: Some(token).filter(|_| is_counted) })
     }
 }
 
@@ -56,17 +58,17 @@ mod tests {
 
     #[tokio::test]
     async fn waits_for_requests_in_flight() {
-        let requests =
+        let request =
             |path: &str, watch| Request { info: RequestInfo::parse("GET", path, watch, None), ..Request::default() };
-        let (pods, health) = (requests("/api/v1/pods", false), requests("/livez", false));
-        let leaving = Draining::default();
-        let first = leaving.enter(&pods).unwrap();
-        let _watch = leaving.enter(&requests("/api/v1/pods", true)).unwrap();
-        let mut started = pin!(leaving.begin());
-        assert!(futures::poll!(&mut started).is_pending());
-        assert!(leaving.enter(&pods).is_none() && leaving.enter(&health).is_some());
-        assert!(futures::poll!(&mut started).is_pending());
+        let (pods, health) = (request("/api/v1/pods", false), request("/livez", false));
+        let drain = Drain::default();
+        let first = drain.admit(&pods).unwrap();
+        let _watch = drain.admit(&request("/api/v1/pods", true)).unwrap();
+        let mut draining = pin!(drain.drain());
+        assert!(futures::poll!(&mut draining).is_pending());
+        assert!(drain.admit(&pods).is_none() && drain.admit(&health).is_some());
+        assert!(futures::poll!(&mut draining).is_pending());
         drop(first);
-        started.await;
+        draining.await;
     }
 }

@@ -8,23 +8,23 @@ use trireme_kinds::Kind;
 use trireme_machinery::codec;
 use trireme_machinery::codec::deep;
 
-use super::accept::{Form, Format, Shape};
+use super::accept::{Encoding, Format, Representation};
 use super::protobuf;
 use crate::contract::Stored;
-use crate::input::extent;
+use crate::input::limits;
 use crate::pipeline::{ListResponse, ObjectBody, ObjectResponse, response_object};
 use crate::tables::{self, IncludeObject};
 
 /// Values nested this deeply are not indented: a wide one would produce gigabytes of spaces.
-const PRETTY_DEPTH: usize = 64;
+const MAX_PRETTY_DEPTH: usize = 64;
 
 /// The settings for encoding a response.
 #[derive(Debug, Clone)]
-pub(super) struct Style {
+pub(super) struct EncodeOptions {
     /// The form of a successful response.
-    pub(super) form: Form,
+    pub(super) encoding: Encoding,
     /// The form of an error.
-    pub(super) rejection: Form,
+    pub(super) error_encoding: Encoding,
     /// What a Table's rows include of each object.
     pub(super) include: IncludeObject,
     /// The time that ages are counted from.
@@ -32,42 +32,44 @@ pub(super) struct Style {
 }
 
 /// Encodes one object.
-pub(super) fn object(response: &ObjectResponse, style: &Style) -> Vec<u8> {
-    let form = &style.form;
-    match (&form.shape, &response.kind, &response.object) {
-        (Shape::Table(version), Some(kind), object) => value(&table(kind, object, version, style), form),
-        (Shape::Metadata(version) | Shape::MetadataList(version), _, object) => metadata(object, version, form),
-        (_, _, ObjectBody::Value(object)) => value(object, form),
-        (_, _, ObjectBody::Stored(stored)) => match (form.format, form.pretty) {
+pub(super) fn object(response: &ObjectResponse, options: &EncodeOptions) -> Vec<u8> {
+    let encoding = &options.encoding;
+    match (&encoding.shape, &response.kind, &response.object) {
+        (Representation::Table(version), Some(kind), object) => value(&table(kind, object, version, options), encoding),
+        (Representation::Metadata(version) | Representation::MetadataList(version), _, object) => {
+            metadata(object, version, encoding)
+        }
+        (_, _, ObjectBody::Value(object)) => value(object, encoding),
+        (_, _, ObjectBody::Stored(stored)) => match (encoding.format, encoding.pretty) {
             (Format::Json, false) => {
                 let mut out = Vec::with_capacity(stored.body.len() + 80);
                 stored.encode_into(&mut out);
-                printed(out, form)
+                reencode_json(out, encoding)
             }
             (Format::Protobuf, _) => protobuf::stored(stored),
-            _ => value(&stored.value(), form),
+            _ => value(&stored.value(), encoding),
         },
     }
 }
 
 /// A Table of one object.
-fn table(kind: &Kind, object: &ObjectBody, version: &str, style: &Style) -> Value {
+fn table(kind: &Kind, object: &ObjectBody, version: &str, options: &EncodeOptions) -> Value {
     let object = object.value();
     let metadata = json!({"resourceVersion": object["metadata"]["resourceVersion"]});
-    let mut table = tables::render(kind, [object], style.include, version, style.now);
+    let mut table = tables::render(kind, [object], options.include, version, options.now);
     table["metadata"] = metadata;
     table
 }
 
 /// The metadata of one object.
-fn metadata(object: &ObjectBody, version: &str, form: &Form) -> Vec<u8> {
+fn metadata(object: &ObjectBody, version: &str, encoding: &Encoding) -> Vec<u8> {
     let mut json = Vec::new();
-    partial(object, version, &mut json);
-    if form.format == Format::Protobuf { protobuf::partial(&json, version) } else { printed(json, form) }
+    write_partial_metadata(object, version, &mut json);
+    if encoding.format == Format::Protobuf { protobuf::partial(&json, version) } else { reencode_json(json, encoding) }
 }
 
 /// Appends an object's metadata as the JSON of a PartialObjectMetadata.
-pub(super) fn partial(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
+pub(super) fn write_partial_metadata(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
     match object {
         // One of a DaemonSet's annotations is omitted.
         ObjectBody::Stored(stored) if stored.type_meta.kind != "DaemonSet" => {
@@ -77,41 +79,43 @@ pub(super) fn partial(object: &ObjectBody, version: &str, out: &mut Vec<u8>) {
             out.extend_from_slice(stored.metadata());
             out.push(b'}');
         }
-        _ => out.extend_from_slice(tables::partial(object.value(), version).to_string().as_bytes()),
+        _ => out.extend_from_slice(tables::partial_metadata(object.value(), version).to_string().as_bytes()),
     }
 }
 
 /// Encodes a list in any form except the default, which is streamed as [`ListChunks`](super::list_chunks::ListChunks).
-pub(super) fn list(response: &ListResponse, style: &Style) -> Vec<u8> {
-    let form = &style.form;
-    match (&form.shape, form.format) {
-        (Shape::Object, Format::Protobuf) => protobuf::list(response),
-        (Shape::Object, _) => value(&response.value(), form),
-        (Shape::Table(version), _) => {
+pub(super) fn list(response: &ListResponse, options: &EncodeOptions) -> Vec<u8> {
+    let encoding = &options.encoding;
+    match (&encoding.shape, encoding.format) {
+        (Representation::Object, Format::Protobuf) => protobuf::list(response),
+        (Representation::Object, _) => value(&response.value(), encoding),
+        (Representation::Table(version), _) => {
             let objects = response.items.iter().map(|item| body_of(&response.kind, item).value());
-            let mut table = tables::render(&response.kind, objects, style.include, version, style.now);
+            let mut table = tables::render(&response.kind, objects, options.include, version, options.now);
             table["metadata"] = Value::Object(response.metadata());
-            value(&table, form)
+            value(&table, encoding)
         }
-        (Shape::Metadata(version) | Shape::MetadataList(version), Format::Protobuf) => {
+        (Representation::Metadata(version) | Representation::MetadataList(version), Format::Protobuf) => {
             protobuf::metadata_list(response, version)
         }
-        (Shape::Metadata(version) | Shape::MetadataList(version), _) => printed(metadata_list(response, version), form),
+        (Representation::Metadata(version) | Representation::MetadataList(version), _) => {
+            reencode_json(metadata_list(response, version), encoding)
+        }
     }
 }
 
 /// Converts already serialized JSON to the requested form.
-fn printed(mut json: Vec<u8>, form: &Form) -> Vec<u8> {
-    if form.format == Format::Json && !form.pretty {
+fn reencode_json(mut json: Vec<u8>, encoding: &Encoding) -> Vec<u8> {
+    if encoding.format == Format::Json && !encoding.pretty {
         json.push(b'\n');
         return json;
     }
-    value(&deep::from_slice(&json).unwrap_or_default(), form)
+    value(&deep::from_slice(&json).unwrap_or_default(), encoding)
 }
 
 /// Encodes any value.
-pub(crate) fn value(value: &Value, form: &Form) -> Vec<u8> {
-    match (form.format, form.pretty) {
+pub(crate) fn value(value: &Value, encoding: &Encoding) -> Vec<u8> {
+    match (encoding.format, encoding.pretty) {
         (Format::Json, false) => {
             let mut out = value.to_string().into_bytes();
             out.push(b'\n');
@@ -129,51 +133,54 @@ pub(crate) fn value(value: &Value, form: &Form) -> Vec<u8> {
 
 /// Pretty-prints a value, with `kind`, `apiVersion` and `metadata` first.
 fn pretty(value: &Value) -> String {
-    if extent::reaches(value, PRETTY_DEPTH) {
+    if limits::reaches_depth(value, MAX_PRETTY_DEPTH) {
         return value.to_string();
     }
-    let lines = |value: &Value| serde_json::to_string_pretty(value).unwrap_or_default();
-    let Value::Object(map) = value else { return lines(value) };
-    const FIRST: [&str; 3] = ["kind", "apiVersion", "metadata"];
-    let first = FIRST.iter().filter_map(|key| map.get_key_value(*key));
-    let rest = map.iter().filter(|(key, _)| !FIRST.contains(&key.as_str()));
+    let to_pretty = |value: &Value| serde_json::to_string_pretty(value).unwrap_or_default();
+    let Value::Object(map) = value else { return to_pretty(value) };
+    const LEADING_KEYS: [&str; 3] = ["kind", "apiVersion", "metadata"];
+    let first = LEADING_KEYS.iter().filter_map(|key| map.get_key_value(*key));
+    let rest = map.iter().filter(|(key, _)| !LEADING_KEYS.contains(&key.as_str()));
     let entries: Vec<String> = first
         .chain(rest)
-        .map(|(key, value)| format!("  {}: {}", Value::from(key.as_str()), lines(value).replace('\n', "\n  ")))
+        .map(|(key, value)| format!("  {}: {}", Value::from(key.as_str()), to_pretty(value).replace('\n', "\n  ")))
         .collect();
     if entries.is_empty() { "{}".to_owned() } else { format!("{{\n{}\n}}", entries.join(",\n")) }
 }
 
 /// The object of a watch event.
-pub(super) fn event_object(kind: &Arc<Kind>, body: ObjectBody, style: &Style, first: bool) -> Vec<u8> {
+pub(super) fn event_object(kind: &Arc<Kind>, body: ObjectBody, options: &EncodeOptions, first: bool) -> Vec<u8> {
     let response = ObjectResponse { code: 200, kind: Some(kind.clone()), object: body };
-    match style.form.shape {
-        Shape::Table(version) => {
-            let mut table = table(kind, &response.object, version, style);
+    match options.encoding.shape {
+        Representation::Table(version) => {
+            let mut table = table(kind, &response.object, version, options);
             if !first {
                 table["columnDefinitions"] = Value::Null;
             }
-            event_value(&table, style)
+            event_value(&table, options)
         }
         // A single object cannot be converted to a list, so it is sent unchanged.
-        Shape::MetadataList(_) => event_value(&response.object.value(), style),
-        _ => inside(object(&response, &Style { form: event_form(style), ..style.clone() }), style),
+        Representation::MetadataList(_) => event_value(&response.object.value(), options),
+        _ => strip_newline(
+            object(&response, &EncodeOptions { encoding: event_encoding(options), ..options.clone() }),
+            options,
+        ),
     }
 }
 
 /// Any value as the object of a watch event.
-pub(super) fn event_value(object: &Value, style: &Style) -> Vec<u8> {
-    inside(value(object, &event_form(style)), style)
+pub(super) fn event_value(object: &Value, options: &EncodeOptions) -> Vec<u8> {
+    strip_newline(value(object, &event_encoding(options)), options)
 }
 
 /// A JSON event is always one line, even for clients that want pretty output.
-fn event_form(style: &Style) -> Form {
-    Form { pretty: false, ..style.form.clone() }
+fn event_encoding(options: &EncodeOptions) -> Encoding {
+    Encoding { pretty: false, ..options.encoding.clone() }
 }
 
 /// Strips the trailing newline from JSON.
-fn inside(mut object: Vec<u8>, style: &Style) -> Vec<u8> {
-    if style.form.format == Format::Json {
+fn strip_newline(mut object: Vec<u8>, options: &EncodeOptions) -> Vec<u8> {
+    if options.encoding.format == Format::Json {
         object.pop();
     }
     object
@@ -197,7 +204,7 @@ fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
         if index > 0 {
             out.push(b',');
         }
-        partial(&body_of(&response.kind, item), version, &mut out);
+        write_partial_metadata(&body_of(&response.kind, item), version, &mut out);
     }
     out.extend_from_slice(b"]}");
     out
@@ -213,22 +220,24 @@ mod tests {
     /// Matches upstream: all metadata, except the DaemonSet annotation that upstream treats as a separate field.
     #[test]
     fn metadata_is_built_from_cached_json() {
-        let counter = "deprecated.daemonset.template.generation";
+        let generation_key = "deprecated.daemonset.template.generation";
         let object = json!({
-            "metadata": {"name": "x", "annotations": {counter: "1", "a": "}"}, "managedFields": [{"manager": "m"}]},
+            "metadata": {"name": "x", "annotations": {generation_key: "1", "a": "}"}, "managedFields": [{"manager": "m"}]},
             "spec": {"metadata": {}},
         });
-        for (kind, annotations) in [("deployments", json!({counter: "1", "a": "}"})), ("daemonsets", json!({"a": "}"}))]
+        for (kind, annotations) in
+            [("deployments", json!({generation_key: "1", "a": "}"})), ("daemonsets", json!({"a": "}"}))]
         {
             let kind = Registry::builtin().by_resource("apps", "v1", kind).unwrap();
-            let stored = Arc::new(Codec::new(kind.clone()).make("/k", &object, 7, None));
+            let stored = Arc::new(Codec::new(kind.clone()).build("/k", &object, 7, None));
             let mut metadata = object["metadata"].clone();
             metadata["resourceVersion"] = json!("7");
             metadata["annotations"] = annotations;
-            let wanted = json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
-            let written = super::metadata(&body_of(&kind, &stored), "v1", &Form::default());
-            assert_eq!(serde_json::from_slice::<Value>(&written).unwrap(), wanted);
-            assert_eq!(written.last(), Some(&b'\n'));
+            let expected =
+                json!({"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata});
+            let encoded = super::metadata(&body_of(&kind, &stored), "v1", &Encoding::default());
+            assert_eq!(serde_json::from_slice::<Value>(&encoded).unwrap(), expected);
+            assert_eq!(encoded.last(), Some(&b'\n'));
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Compresses responses while they are sent.
 //!
-//! Go clients request gzip by default, and a list of all Pods takes half a second to compress. Streaming lets the thread
-//! serve other connections meanwhile, and avoids buffering the whole response.
+//! Go clients request gzip by default, and a list of all Pods takes half a second to compress. Streaming lets the
+//! thread serve other connections meanwhile, and avoids buffering the whole response.
 
 use std::convert::Infallible;
 use std::io::Write as _;
@@ -14,21 +14,19 @@ use futures::Stream;
 use tokio::task::yield_now;
 
 /// The number of bytes compressed per step.
-const STEP: usize = 64 << 10;
+const STEP_BYTES: usize = 64 << 10;
 /// Shorter output is buffered until there is more.
-const MIN_CHUNK: usize = 16 << 10;
+const MIN_CHUNK_BYTES: usize = 16 << 10;
 
 /// Compresses these chunks into one gzip stream.
-pub(super) fn compressed(
-    pieces: impl Iterator<Item = Bytes> + 'static,
-) -> impl Stream<Item = Result<Bytes, Infallible>> {
+pub(super) fn compress(chunks: impl Iterator<Item = Bytes> + 'static) -> impl Stream<Item = Result<Bytes, Infallible>> {
     stream! {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-        for piece in pieces {
-            for step in piece.chunks(STEP) {
+        for chunk in chunks {
+            for step in chunk.chunks(STEP_BYTES) {
                 // Writing to a Vec cannot fail.
                 let _ = encoder.write_all(step);
-                if encoder.get_ref().len() >= MIN_CHUNK {
+                if encoder.get_ref().len() >= MIN_CHUNK_BYTES {
                     yield Ok::<Bytes, Infallible>(std::mem::take(encoder.get_mut()).into());
                 }
                 yield_now().await;
@@ -54,15 +52,15 @@ mod tests {
         let mut text = vec![0; 1 << 20];
         rand::rng().fill_bytes(&mut text);
         let (first, rest) = text.split_at(1000);
-        let pieces = [Bytes::copy_from_slice(first), Bytes::new(), Bytes::copy_from_slice(rest)];
-        let sent: Vec<Bytes> = compressed(pieces.into_iter()).map(Result::unwrap).collect().await;
+        let chunks = [Bytes::copy_from_slice(first), Bytes::new(), Bytes::copy_from_slice(rest)];
+        let sent: Vec<Bytes> = compress(chunks.into_iter()).map(Result::unwrap).collect().await;
         assert!(
-            sent.iter().all(|piece| piece.len() < 4 * STEP),
+            sent.iter().all(|chunk| chunk.len() < 4 * STEP_BYTES),
             "{:?}",
             sent.iter().map(Bytes::len).collect::<Vec<_>>()
         );
-        let (all, mut read) = (sent.iter().flatten().copied().collect::<Vec<u8>>(), Vec::new());
-        GzDecoder::new(&all[..]).read_to_end(&mut read).unwrap();
-        assert!(read == text);
+        let (all, mut decoded) = (sent.iter().flatten().copied().collect::<Vec<u8>>(), Vec::new());
+        GzDecoder::new(&all[..]).read_to_end(&mut decoded).unwrap();
+        assert!(decoded == text);
     }
 }

@@ -1,7 +1,7 @@
 //! Streams a JSON list in chunks from the cache's encoded objects.
 //!
-//! A list of all Pods is tens of megabytes. The cached bytes are shared, whereas a buffer would copy them for every client
-//! until it has read the response.
+//! A list of all Pods is tens of megabytes. The cached bytes are shared, whereas a buffer would copy them for every
+//! client until it has read the response.
 
 use std::sync::Arc;
 
@@ -14,20 +14,20 @@ use crate::pipeline::{ListResponse, response_object};
 
 /// The chunk size. With smaller chunks, each object would become its own HTTP/2 frame.
 const CHUNK_SIZE: usize = 64 << 10;
-const END: &[u8] = b"]}\n";
+const LIST_SUFFIX: &[u8] = b"]}\n";
 
 /// A list being streamed.
 pub(super) struct ListChunks {
-    begin: String,
+    list_prefix: String,
     /// The prefix of each object: a comma (except for the first) and the object's opening.
-    before: String,
+    item_prefix: String,
     items: Vec<Item>,
     /// The index of the next part: first the list's opening, then two parts per object, then the end.
     part: usize,
     /// How much of that part has been written.
     written: usize,
     /// The number of bytes remaining.
-    left: usize,
+    remaining: usize,
 }
 
 /// An object of the list.
@@ -42,14 +42,14 @@ enum Item {
 
 impl ListChunks {
     /// Splits a list into chunks.
-    pub(super) fn of(list: ListResponse) -> Self {
-        let metadata = Value::Object(list.whole_metadata());
+    pub(super) fn new(list: ListResponse) -> Self {
+        let metadata = Value::Object(list.object_list_metadata());
         let (kind, api_version) = (&list.kind, list.kind.api_version());
         // Kinds and versions contain only letters, digits, dots and slashes, so they need no escaping.
-        let begin =
+        let list_prefix =
             format!(r#"{{"kind":"{}","apiVersion":"{api_version}","metadata":{metadata},"items":["#, kind.list_kind);
         // Only custom resources carry their kind and apiVersion in a list.
-        let before = match kind.custom {
+        let item_prefix = match kind.custom {
             Some(_) => format!(r#",{{"kind":"{}","apiVersion":"{api_version}","#, kind.kind),
             None => ",{".to_owned(),
         };
@@ -57,28 +57,28 @@ impl ListChunks {
             if stored.type_meta.api_version == api_version {
                 Item::Cached(stored)
             } else {
-                Item::Converted(converted(kind, stored))
+                Item::Converted(convert_item(kind, stored))
             }
         };
         let items: Vec<Item> = list.items.into_iter().map(item).collect();
-        let objects: usize = items.iter().map(|item| before.len() + item.inside().len()).sum();
+        let objects: usize = items.iter().map(|item| item_prefix.len() + item.after_open_brace().len()).sum();
         // The first has no comma.
-        let left = begin.len() + objects.saturating_sub(1) + END.len();
-        Self { begin, before, items, part: 0, written: 0, left }
+        let remaining = list_prefix.len() + objects.saturating_sub(1) + LIST_SUFFIX.len();
+        Self { list_prefix, item_prefix, items, part: 0, written: 0, remaining }
     }
 
     /// The number of bytes remaining.
-    pub(super) fn length(&self) -> usize {
-        self.left
+    pub(super) fn remaining_len(&self) -> usize {
+        self.remaining
     }
 
     /// The part that is written next.
     fn next_part(&self) -> &[u8] {
-        let Some(at) = self.part.checked_sub(1) else { return self.begin.as_bytes() };
+        let Some(at) = self.part.checked_sub(1) else { return self.list_prefix.as_bytes() };
         match self.items.get(at / 2) {
-            Some(_) if at % 2 == 0 => &self.before.as_bytes()[usize::from(at == 0)..],
-            Some(item) => item.inside(),
-            None => END,
+            Some(_) if at % 2 == 0 => &self.item_prefix.as_bytes()[usize::from(at == 0)..],
+            Some(item) => item.after_open_brace(),
+            None => LIST_SUFFIX,
         }
     }
 }
@@ -87,20 +87,20 @@ impl Iterator for ListChunks {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
-        let length = self.left.min(CHUNK_SIZE);
-        let mut piece = Vec::with_capacity(length);
-        while piece.len() < length {
+        let len = self.remaining.min(CHUNK_SIZE);
+        let mut chunk = Vec::with_capacity(len);
+        while chunk.len() < len {
             let rest = &self.next_part()[self.written..];
-            let taken = rest.len().min(length - piece.len());
-            piece.extend_from_slice(&rest[..taken]);
-            if taken == rest.len() {
+            let count = rest.len().min(len - chunk.len());
+            chunk.extend_from_slice(&rest[..count]);
+            if count == rest.len() {
                 (self.part, self.written) = (self.part + 1, 0);
             } else {
-                self.written += taken;
+                self.written += count;
             }
         }
-        self.left -= length;
-        (length > 0).then(|| piece.into())
+        self.remaining -= len;
+        (len > 0).then(|| chunk.into())
     }
 }
 
@@ -108,7 +108,7 @@ impl Iterator for ListChunks {
 
 impl Item {
     /// The object after its opening brace. It is never empty, since all objects have metadata.
-    fn inside(&self) -> &[u8] {
+    fn after_open_brace(&self) -> &[u8] {
         let object = match self {
             Self::Cached(stored) => &stored.body[..],
             Self::Converted(text) => text.as_bytes(),
@@ -117,11 +117,11 @@ impl Item {
     }
 }
 
-fn converted(kind: &Kind, stored: Arc<Stored>) -> String {
+fn convert_item(kind: &Kind, stored: Arc<Stored>) -> String {
     let mut object = response_object(kind, stored).value();
-    if let Some(map) = object.as_object_mut() {
-        map.remove("kind");
-        map.remove("apiVersion");
+    if let Some(fields) = object.as_object_mut() {
+        fields.remove("kind");
+        fields.remove("apiVersion");
     }
     object.to_string()
 }
@@ -135,22 +135,22 @@ mod tests {
     use crate::storage::codec::Codec;
 
     /// Returns the list that is sent for objects stored in one version and requested in another.
-    fn sent(stored: &Arc<Kind>, requested: &Arc<Kind>, objects: &[Value]) -> (Vec<usize>, Value) {
+    fn stream_list(stored: &Arc<Kind>, requested: &Arc<Kind>, objects: &[Value]) -> (Vec<usize>, Value) {
         let codec = Codec::new(stored.clone());
         let list = ListResponse {
             kind: requested.clone(),
-            items: objects.iter().map(|object| Arc::new(codec.make("/k", object, 5, None))).collect(),
+            items: objects.iter().map(|object| Arc::new(codec.build("/k", object, 5, None))).collect(),
             revision: 7,
             continue_token: String::new(),
             remaining: None,
             shards: None,
         };
-        let pieces = ListChunks::of(list);
-        let length = pieces.length();
-        let pieces: Vec<Bytes> = pieces.collect();
-        let whole: Vec<u8> = pieces.iter().flatten().copied().collect();
-        assert_eq!(whole.len(), length);
-        (pieces.iter().map(Bytes::len).collect(), serde_json::from_slice(&whole).unwrap())
+        let chunks = ListChunks::new(list);
+        let len = chunks.remaining_len();
+        let chunks: Vec<Bytes> = chunks.collect();
+        let body: Vec<u8> = chunks.iter().flatten().copied().collect();
+        assert_eq!(body.len(), len);
+        (chunks.iter().map(Bytes::len).collect(), serde_json::from_slice(&body).unwrap())
     }
 
     #[test]
@@ -159,11 +159,11 @@ mod tests {
         let lists: [&[usize]; 5] =
             [&[], &[10], &[10; 3000], &[CHUNK_SIZE; 3], &[10, 5 * CHUNK_SIZE, 0, CHUNK_SIZE / 2, CHUNK_SIZE / 2]];
         for lengths in lists {
-            let map = |length: &usize| json!({"metadata": {"name": "x"}, "data": {"k": "v".repeat(*length)}});
-            let mut objects: Vec<Value> = lengths.iter().map(map).collect();
-            let (pieces, list) = sent(&kind, &kind, &objects);
-            let (last, others) = pieces.split_last().unwrap();
-            assert!(*last <= CHUNK_SIZE && others.iter().all(|length| *length == CHUNK_SIZE), "{pieces:?}");
+            let config_map = |len: &usize| json!({"metadata": {"name": "x"}, "data": {"k": "v".repeat(*len)}});
+            let mut objects: Vec<Value> = lengths.iter().map(config_map).collect();
+            let (chunks, list) = stream_list(&kind, &kind, &objects);
+            let (last, others) = chunks.split_last().unwrap();
+            assert!(*last <= CHUNK_SIZE && others.iter().all(|len| *len == CHUNK_SIZE), "{chunks:?}");
             objects.iter_mut().for_each(|object| object["metadata"]["resourceVersion"] = json!("5"));
             // Items in lists of built-in kinds have no kind or apiVersion.
             let metadata = json!({"resourceVersion": "7"});
@@ -187,11 +187,11 @@ mod tests {
         assert_eq!(defined.served.len(), 2);
         for kind in &defined.served {
             let object = |name: &str| json!({"metadata": {"name": name}, "size": 1});
-            let (_, list) = sent(&defined.stored, kind, &[object("a"), object("b")]);
+            let (_, list) = stream_list(&defined.stored, kind, &[object("a"), object("b")]);
             assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("FooList"), &json!(kind.api_version())));
             for (item, name) in list["items"].as_array().unwrap().iter().zip(["a", "b"]) {
-                let reported = (&item["kind"], &item["apiVersion"], &item["metadata"]["name"], &item["size"]);
-                assert_eq!(reported, (&json!("Foo"), &json!(kind.api_version()), &json!(name), &json!(1)));
+                let actual = (&item["kind"], &item["apiVersion"], &item["metadata"]["name"], &item["size"]);
+                assert_eq!(actual, (&json!("Foo"), &json!(kind.api_version()), &json!(name), &json!(1)));
             }
         }
     }

@@ -20,8 +20,8 @@ mod stream;
 mod unread_body;
 mod websocket;
 
-pub(crate) use draining::Draining;
-pub(crate) use encode::value as encoded;
+pub(crate) use draining::Drain;
+pub(crate) use encode::value as encode_value;
 pub(crate) use middleware::Middleware;
-pub(crate) use server::{Connect, Listener};
-pub(crate) use unread_body::held;
+pub(crate) use server::{Listener, Proxy};
+pub(crate) use unread_body::hold_until_sent;

@@ -32,63 +32,67 @@ pub(super) fn partial(json: &[u8], version: &str) -> Vec<u8> {
 }
 
 /// Encodes an object of the named type. Negotiation offers protobuf only for types known here.
-fn object<'de>(api_version: &str, kind: &str, from: impl Deserializer<'de>) -> Vec<u8> {
-    let known = Registry::builtin();
-    let Some(ty) = known.type_of(api_version, kind) else { return Vec::new() };
-    body(api_version, kind, |writer| writer.message(known.schema(), ty, from))
+fn object<'de>(api_version: &str, kind: &str, source: impl Deserializer<'de>) -> Vec<u8> {
+    let registry = Registry::builtin();
+    let Some(ty) = registry.type_of(api_version, kind) else { return Vec::new() };
+    body(api_version, kind, |writer| writer.message(registry.schema(), ty, source))
 }
 
 /// A list of objects.
 pub(super) fn list(response: &ListResponse) -> Vec<u8> {
     let (kind, schema) = (&response.kind, Registry::builtin().schema());
-    listed(&kind.api_version(), &kind.list_kind, response.whole_metadata(), &response.items, |writer, ty, item| {
-        match body_of(kind, item) {
+    encode_list(
+        &kind.api_version(),
+        &kind.list_kind,
+        response.object_list_metadata(),
+        &response.items,
+        |writer, ty, item| match body_of(kind, item) {
             ObjectBody::Stored(stored) => {
                 writer.message(schema, ty, &mut deep::deserializer(&stored.body));
             }
             ObjectBody::Value(object) => writer.message(schema, ty, &object),
-        }
-    })
+        },
+    )
 }
 
 /// The metadata of the objects of a list, in this version of meta.k8s.io.
 pub(super) fn metadata_list(response: &ListResponse, version: &str) -> Vec<u8> {
     let (api_version, schema) = (format!("meta.k8s.io/{version}"), Registry::builtin().schema());
-    listed(&api_version, "PartialObjectMetadataList", response.metadata(), &response.items, |writer, ty, item| {
+    encode_list(&api_version, "PartialObjectMetadataList", response.metadata(), &response.items, |writer, ty, item| {
         let mut json = Vec::new();
-        encode::partial(&body_of(&response.kind, item), version, &mut json);
+        encode::write_partial_metadata(&body_of(&response.kind, item), version, &mut json);
         writer.message(schema, ty, &mut deep::deserializer(&json));
     })
 }
 
-/// Encodes a list of these items; `put` writes the message of each.
-fn listed(
+/// Encodes a list of these items; `write_item` writes the message of each.
+fn encode_list(
     api_version: &str,
     kind: &str,
     metadata: Map<String, Value>,
     items: &[Arc<Stored>],
-    put: impl Fn(&mut Writer, TypeId, &Arc<Stored>),
+    write_item: impl Fn(&mut Writer, TypeId, &Arc<Stored>),
 ) -> Vec<u8> {
-    let known = Registry::builtin();
-    let schema = known.schema();
-    let field = |name: &str| schema.field(known.type_of(api_version, kind)?, name);
-    let (Some(head), Some(several)) = (field("metadata"), field("items")) else { return Vec::new() };
-    let Some(item_type) = schema.item(several.ty) else { return Vec::new() };
+    let registry = Registry::builtin();
+    let schema = registry.schema();
+    let field = |name: &str| schema.field(registry.type_of(api_version, kind)?, name);
+    let (Some(metadata_field), Some(items_field)) = (field("metadata"), field("items")) else { return Vec::new() };
+    let Some(item_type) = schema.item(items_field.ty) else { return Vec::new() };
     let metadata = Value::Object(metadata);
-    let put_head = |writer: &mut Writer| {
-        writer.part(head.proto_number, |writer| writer.message(schema, head.ty, &metadata));
+    let write_metadata = |writer: &mut Writer| {
+        writer.part(metadata_field.proto_number, |writer| writer.message(schema, metadata_field.ty, &metadata));
     };
     body(api_version, kind, |writer| {
         // In the v1beta1 metadata list, the list metadata comes after the items.
-        let is_first = head.proto_number < several.proto_number;
-        if is_first {
-            put_head(writer);
+        let metadata_first = metadata_field.proto_number < items_field.proto_number;
+        if metadata_first {
+            write_metadata(writer);
         }
         for item in items {
-            writer.part(several.proto_number, |writer| put(writer, item_type, item));
+            writer.part(items_field.proto_number, |writer| write_item(writer, item_type, item));
         }
-        if !is_first {
-            put_head(writer);
+        if !metadata_first {
+            write_metadata(writer);
         }
     })
 }
@@ -107,16 +111,16 @@ pub(super) fn event(name: &str, object: &[u8], out: &mut Vec<u8>) {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
-    use trireme_machinery::codec::protobuf::{decode, open};
+    use trireme_machinery::codec::protobuf::{decode, decode_envelope};
 
     use super::*;
     use crate::storage::codec::Codec;
 
     fn read(body: &[u8]) -> (String, Value) {
-        let (opened, known) = (open(body).unwrap(), Registry::builtin());
-        let ty = known.type_of(&opened.api_version, &opened.kind).unwrap();
-        let value = decode(known.schema(), ty, opened.raw).unwrap();
-        (opened.kind, value)
+        let (envelope, registry) = (decode_envelope(body).unwrap(), Registry::builtin());
+        let ty = registry.type_of(&envelope.api_version, &envelope.kind).unwrap();
+        let value = decode(registry.schema(), ty, envelope.raw).unwrap();
+        (envelope.kind, value)
     }
 
     #[test]
@@ -124,15 +128,15 @@ mod tests {
         let kind = Registry::builtin().by_resource("", "v1", "configmaps").unwrap();
         let codec = Codec::new(kind.clone());
         let item = |name: &str| {
-            Arc::new(codec.make("/k", &json!({"metadata": {"name": name}, "data": {"its": name}}), 7, None))
+            Arc::new(codec.build("/k", &json!({"metadata": {"name": name}, "data": {"its": name}}), 7, None))
         };
         let items = vec![item("a"), item("b")];
         let response =
             ListResponse { kind, items, revision: 9, continue_token: "more".into(), remaining: Some(3), shards: None };
-        let (kind, whole) = read(&list(&response));
+        let (kind, full) = read(&list(&response));
         assert_eq!(kind, "ConfigMapList");
-        assert_eq!(whole["items"][1]["data"], json!({"its": "b"}));
-        let mut lists = vec![whole];
+        assert_eq!(full["items"][1]["data"], json!({"its": "b"}));
+        let mut lists = vec![full];
         for version in ["v1", "v1beta1"] {
             let (kind, partial) = read(&metadata_list(&response, version));
             assert_eq!(kind, "PartialObjectMetadataList");

@@ -12,19 +12,19 @@ use trireme_machinery::status::Status;
 
 use super::server::Peer;
 use crate::contract::{Credentials, Request, RequestInfo};
-use crate::input::options::flag;
+use crate::input::options::bool_param;
 use crate::pipeline::Engine;
 
 /// The maximum body size.
-const MAX_BODY: usize = 3 << 20;
+const MAX_BODY_BYTES: usize = 3 << 20;
 
 /// The maximum size of the request head: actix's limit for HTTP/1.1.
-const MAX_HEAD: usize = 128 << 10;
+const MAX_HEAD_BYTES: usize = 128 << 10;
 
 /// Whether the request head is too large, measured as in RFC 9113, 6.5.2. In HTTP/2 a few bytes can repeat a header to
 /// megabytes, which would then be copied, returned and audited.
 pub(super) fn is_too_large(http: &HttpRequest) -> bool {
-    http.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>() > MAX_HEAD
+    http.headers().iter().map(|(name, value)| name.as_str().len() + value.len() + 32).sum::<usize>() > MAX_HEAD_BYTES
 }
 
 /// Parses the request without its body.
@@ -36,10 +36,10 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
     let peer = http.conn_data::<Peer>();
     let mut request = Request {
         query,
-        content_type: text(headers, header::CONTENT_TYPE.as_str()),
-        accept: text(headers, header::ACCEPT.as_str()),
+        content_type: header_text(headers, header::CONTENT_TYPE.as_str()),
+        accept: header_text(headers, header::ACCEPT.as_str()),
         credentials: credentials(http, peer, engine),
-        user_agent: text(headers, header::USER_AGENT.as_str()),
+        user_agent: header_text(headers, header::USER_AGENT.as_str()),
         source: peer.and_then(|peer| peer.address).map(|address| address.ip()),
         audit_id: headers.get("audit-id").and_then(|value| value.to_str().ok()).map(str::to_owned),
         if_none_match: headers.get(header::IF_NONE_MATCH).and_then(|value| value.to_str().ok()).map(str::to_owned),
@@ -47,9 +47,9 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
         session: headers.get("kubectl-session").and_then(|value| value.to_str().ok()).map(str::to_owned),
         ..Request::default()
     };
-    let watching = flag(&request, "watch").unwrap_or(false);
-    let pinned = request.pinned_name();
-    request.info = RequestInfo::parse(http.method().as_str(), &path, watching, pinned.as_deref());
+    let is_watch = bool_param(&request, "watch").unwrap_or(false);
+    let selected_name = request.selected_name();
+    request.info = RequestInfo::parse(http.method().as_str(), &path, is_watch, selected_name.as_deref());
     // A proxy's backend may support methods that objects do not.
     if *http.method() == Method::HEAD && request.info.is_resource && request.info.subresource != "proxy" {
         request.info.verb = "head".to_owned();
@@ -59,16 +59,16 @@ pub(super) fn read_head(http: &HttpRequest, engine: &Engine) -> Request {
 
 /// Reads the body, unless it is too large.
 pub(super) async fn read_body(http: &HttpRequest, payload: &mut Payload) -> Result<Bytes, Status> {
-    let too_large = || Status::request_entity_too_large(format!("limit is {MAX_BODY}"));
-    let announced =
+    let too_large = || Status::request_entity_too_large(format!("limit is {MAX_BODY_BYTES}"));
+    let content_length =
         http.headers().get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<usize>().ok());
-    if announced.is_some_and(|length| length > MAX_BODY) {
+    if content_length.is_some_and(|length| length > MAX_BODY_BYTES) {
         return Err(too_large());
     }
-    let mut body = BytesMut::with_capacity(announced.unwrap_or(0));
+    let mut body = BytesMut::with_capacity(content_length.unwrap_or(0));
     while let Some(chunk) = payload.next().await {
-        let chunk = chunk.map_err(|error| Status::bad_request(format!("the body ended early: {error}")))?;
-        if body.len() + chunk.len() > MAX_BODY {
+        let chunk = chunk.map_err(|error| Status::bad_request(format!("failed to read the request body: {error}")))?;
+        if body.len() + chunk.len() > MAX_BODY_BYTES {
             return Err(too_large());
         }
         body.extend_from_slice(&chunk);
@@ -80,7 +80,7 @@ fn credentials(http: &HttpRequest, peer: Option<&Peer>, engine: &Engine) -> Cred
     let headers = http.headers();
     let offered = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).filter_map(|value| value.to_str().ok());
     let mut protocols: Vec<String> = offered.map(str::to_owned).collect();
-    if !protocols.is_empty() && Upgrade::asked(http) != Some(Upgrade::WebSocket) {
+    if !protocols.is_empty() && Upgrade::requested(http) != Some(Upgrade::WebSocket) {
         protocols.clear();
     }
     Credentials {
@@ -95,6 +95,6 @@ fn credentials(http: &HttpRequest, peer: Option<&Peer>, engine: &Engine) -> Cred
     }
 }
 
-fn text(headers: &HeaderMap, name: &str) -> String {
+fn header_text(headers: &HeaderMap, name: &str) -> String {
     headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default().to_owned()
 }

@@ -11,131 +11,136 @@ use bytes::Bytes;
 use futures::StreamExt as _;
 use trireme_machinery::status::Status;
 
-use super::accept::{self, Form};
-use super::encode::{self, Style};
-use super::gzip::compressed;
+use super::accept::{self, Encoding};
+use super::encode::{self, EncodeOptions};
+use super::gzip::compress;
 use super::list_chunks::ListChunks;
 use super::{stream, websocket};
 use crate::contract::{Body, Context, RawResponse, Request};
-use crate::pipeline::limit::TOO_MANY;
-use crate::pipeline::{ApiResponse, Served};
+use crate::pipeline::limit::TOO_MANY_REQUESTS;
+use crate::pipeline::{ApiResponse, Completion};
 
 /// Smaller responses are not worth compressing.
-const COMPRESSED_FROM: usize = 128 << 10;
+const MIN_GZIP_BYTES: usize = 128 << 10;
 /// The headers that identify the request's FlowSchema and priority level. They hold UIDs, because names would reveal
 /// too much.
-const FLOW_SCHEMA: &str = "X-Kubernetes-PF-FlowSchema-UID";
-const PRIORITY_LEVEL: &str = "X-Kubernetes-PF-PriorityLevel-UID";
+const FLOW_SCHEMA_HEADER: &str = "X-Kubernetes-PF-FlowSchema-UID";
+const PRIORITY_LEVEL_HEADER: &str = "X-Kubernetes-PF-PriorityLevel-UID";
 /// The header that gives an object's readers its trace, as a `traceparent`.
-const INTENT: &str = "trireme-intent";
+const INTENT_HEADER: &str = "trireme-intent";
 
 /// Writes the pipeline's result as an HTTP response.
-pub(super) fn respond(served: Served, request: &Request, style: Style, gzip: bool) -> HttpResponse {
-    let Served { context, outcome } = served;
+pub(super) fn respond(completion: Completion, request: &Request, options: EncodeOptions, gzip: bool) -> HttpResponse {
+    let Completion { context, outcome } = completion;
     match outcome {
         Ok(ApiResponse::Object(reply)) => {
-            if let Err(rejection) = accept::check_shape(&style.form.shape, reply.kind.as_deref(), false) {
-                return rejected(&context, request, &rejection, &style);
+            if let Err(rejection) = accept::check_shape(&options.encoding.shape, reply.kind.as_deref(), false) {
+                return error_response(&context, request, &rejection, &options);
             }
-            let body = encode::object(&reply, &style);
-            let mut response = start(&context, reply.code);
+            let body = encode::object(&reply, &options);
+            let mut response = builder(&context, reply.code);
             if let Some(intent) = reply.object.intent() {
-                response.insert_header((INTENT, intent.to_string()));
+                response.insert_header((INTENT_HEADER, intent.to_string()));
             }
-            bytes(response, style.form.format.media_type(), body, gzip)
+            send_bytes(response, options.encoding.format.media_type(), body, gzip)
         }
         Ok(ApiResponse::List(reply)) => {
-            if let Err(rejection) = accept::check_shape(&style.form.shape, Some(&reply.kind), true) {
-                return rejected(&context, request, &rejection, &style);
+            if let Err(rejection) = accept::check_shape(&options.encoding.shape, Some(&reply.kind), true) {
+                return error_response(&context, request, &rejection, &options);
             }
-            let (response, media_type) = (start(&context, 200), style.form.format.media_type());
-            if style.form == Form::default() {
-                let pieces = ListChunks::of(*reply);
-                return send(response, media_type, pieces.length(), pieces, gzip);
+            let (response, media_type) = (builder(&context, 200), options.encoding.format.media_type());
+            if options.encoding == Encoding::default() {
+                let chunks = ListChunks::new(*reply);
+                return send_chunks(response, media_type, chunks.remaining_len(), chunks, gzip);
             }
-            bytes(response, media_type, encode::list(&reply, &style), gzip)
+            send_bytes(response, media_type, encode::list(&reply, &options), gzip)
         }
-        Ok(ApiResponse::Status(reply)) => status(&context, &reply, &style.form),
-        Ok(ApiResponse::Watch(watcher)) => stream::respond(start(&context, 200), *watcher, style, context),
-        Ok(ApiResponse::Raw(reply)) => raw(&context, reply, gzip),
-        Err(rejection) => rejected(&context, request, &rejection, &style),
+        Ok(ApiResponse::Status(reply)) => status_response(&context, &reply, &options.encoding),
+        Ok(ApiResponse::Watch(watcher)) => stream::respond(builder(&context, 200), *watcher, options, context),
+        Ok(ApiResponse::Raw(reply)) => raw_response(&context, reply, gzip),
+        Err(rejection) => error_response(&context, request, &rejection, &options),
     }
 }
 
 /// Responds to a WebSocket request. Streamed responses are sent over the socket.
 pub(super) fn over_websocket(
-    served: Served,
+    completion: Completion,
     request: &Request,
-    style: Style,
-    socket: websocket::Negotiated,
+    options: EncodeOptions,
+    socket: websocket::WebSocketUpgrade,
     payload: Payload,
 ) -> HttpResponse {
-    let Served { context, outcome } = served;
+    let Completion { context, outcome } = completion;
     match outcome {
-        Ok(ApiResponse::Watch(watcher)) => socket.send(payload, stream::messages(*watcher, style, context)),
+        Ok(ApiResponse::Watch(watcher)) => socket.send(payload, stream::messages(*watcher, options, context)),
         Ok(ApiResponse::Raw(RawResponse { code: 200, body: Body::Stream(log), .. })) => {
-            let pieces = tokio_stream::StreamExt::map_while(log, Result::ok);
+            let chunks = tokio_stream::StreamExt::map_while(log, Result::ok);
             // Kubernetes first sends an empty message to signal that the stream is established.
-            socket.send(payload, futures::stream::iter([Bytes::new()]).chain(pieces))
+            socket.send(payload, futures::stream::iter([Bytes::new()]).chain(chunks))
         }
-        outcome => respond(Served { context, outcome }, request, style, false),
+        outcome => respond(Completion { context, outcome }, request, options, false),
     }
 }
 
 /// Writes an error response.
-pub(super) fn rejected(context: &Context, request: &Request, rejection: &Status, style: &Style) -> HttpResponse {
-    let outside = !request.info.path.starts_with("/api");
-    if rejection.code == 404 && outside && !request.info.is_resource {
-        return start(context, 404).content_type("text/plain; charset=utf-8").body("404 page not found\n");
+pub(super) fn error_response(
+    context: &Context,
+    request: &Request,
+    rejection: &Status,
+    options: &EncodeOptions,
+) -> HttpResponse {
+    let is_outside_api = !request.info.path.starts_with("/api");
+    if rejection.code == 404 && is_outside_api && !request.info.is_resource {
+        return builder(context, 404).content_type("text/plain; charset=utf-8").body("404 page not found\n");
     }
-    if rejection.code == 429 && rejection.message == TOO_MANY {
-        let mut response = start(context, 429);
-        retry_after(&mut response, rejection);
+    if rejection.code == 429 && rejection.message == TOO_MANY_REQUESTS {
+        let mut response = builder(context, 429);
+        set_retry_after(&mut response, rejection);
         response.insert_header((header::X_CONTENT_TYPE_OPTIONS, "nosniff"));
-        return response.content_type("text/plain; charset=utf-8").body(format!("{TOO_MANY}\n"));
+        return response.content_type("text/plain; charset=utf-8").body(format!("{TOO_MANY_REQUESTS}\n"));
     }
-    status(context, rejection, &style.rejection)
+    status_response(context, rejection, &options.error_encoding)
 }
 
-fn retry_after(response: &mut HttpResponseBuilder, status: &Status) {
+fn set_retry_after(response: &mut HttpResponseBuilder, status: &Status) {
     let seconds = status.details.as_ref().map_or(0, |details| details.retry_after_seconds);
     if seconds > 0 {
         response.insert_header((header::RETRY_AFTER, seconds.to_string()));
     }
 }
 
-fn status(context: &Context, status: &Status, form: &Form) -> HttpResponse {
+fn status_response(context: &Context, status: &Status, encoding: &Encoding) -> HttpResponse {
     let code = if status.code == 0 { 200 } else { status.code };
-    let mut response = start(context, code);
-    retry_after(&mut response, status);
+    let mut response = builder(context, code);
+    set_retry_after(&mut response, status);
     let value = serde_json::to_value(status).unwrap_or_default();
-    response.content_type(form.format.media_type()).body(encode::value(&value, form))
+    response.content_type(encoding.format.media_type()).body(encode::value(&value, encoding))
 }
 
-fn raw(context: &Context, reply: RawResponse, gzip: bool) -> HttpResponse {
+fn raw_response(context: &Context, reply: RawResponse, gzip: bool) -> HttpResponse {
     let gzip =
         gzip && !reply.headers.iter().any(|(name, _)| name.eq_ignore_ascii_case(header::CONTENT_ENCODING.as_str()));
-    let mut response = start(context, reply.code);
+    let mut response = builder(context, reply.code);
     for (name, value) in reply.headers {
         response.insert_header((name, value));
     }
     match reply.body {
         Body::Full(body) if body.is_empty() && reply.content_type.is_empty() => response.finish(),
-        Body::Full(body) => bytes(response, &reply.content_type, body, gzip),
+        Body::Full(body) => send_bytes(response, &reply.content_type, body, gzip),
         Body::Stream(stream) => response.content_type(reply.content_type).streaming(stream),
     }
 }
 
 /// Starts a response with the common headers.
-pub(super) fn start(context: &Context, code: u16) -> HttpResponseBuilder {
+pub(super) fn builder(context: &Context, code: u16) -> HttpResponseBuilder {
     let mut response = HttpResponse::build(StatusCode::from_u16(code).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR));
     response.insert_header(("Audit-Id", context.audit_id.clone()));
     response.insert_header((header::CACHE_CONTROL, "no-cache, private"));
     if let Some(flow) = &context.flow {
-        response.insert_header((FLOW_SCHEMA, flow.schema.as_str()));
-        response.insert_header((PRIORITY_LEVEL, flow.level.as_str()));
+        response.insert_header((FLOW_SCHEMA_HEADER, flow.schema.as_str()));
+        response.insert_header((PRIORITY_LEVEL_HEADER, flow.level.as_str()));
     }
-    if let Some(trace) = context.trace.own() {
+    if let Some(trace) = context.trace.trace_parent() {
         response.insert_header(("traceparent", trace.to_string()));
     }
     for warning in context.warnings() {
@@ -149,30 +154,30 @@ fn warning_header(text: &str) -> String {
     format!("299 - \"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
-fn bytes(response: HttpResponseBuilder, content_type: &str, body: impl Into<Bytes>, gzip: bool) -> HttpResponse {
+fn send_bytes(response: HttpResponseBuilder, content_type: &str, body: impl Into<Bytes>, gzip: bool) -> HttpResponse {
     let body: Bytes = body.into();
-    send(response, content_type, body.len(), std::iter::once(body), gzip)
+    send_chunks(response, content_type, body.len(), std::iter::once(body), gzip)
 }
 
 /// Responds with chunks of a known total length.
-fn send(
+fn send_chunks(
     mut response: HttpResponseBuilder,
     content_type: &str,
     length: usize,
-    mut pieces: impl Iterator<Item = Bytes> + 'static,
+    mut chunks: impl Iterator<Item = Bytes> + 'static,
     gzip: bool,
 ) -> HttpResponse {
     response.content_type(content_type);
-    if gzip && length >= COMPRESSED_FROM {
+    if gzip && length >= MIN_GZIP_BYTES {
         response.insert_header((header::CONTENT_ENCODING, "gzip"));
         response.append_header((header::VARY, "Accept-Encoding"));
-        return response.streaming(compressed(pieces));
+        return response.streaming(compress(chunks));
     }
-    let first = pieces.next().unwrap_or_default();
+    let first = chunks.next().unwrap_or_default();
     if first.len() == length {
         return response.body(first);
     }
-    let all = std::iter::once(first).chain(pieces).map(Ok::<_, Infallible>);
+    let all = std::iter::once(first).chain(chunks).map(Ok::<_, Infallible>);
     response.body(SizedStream::new(length as u64, futures::stream::iter(all)))
 }
 

@@ -20,22 +20,22 @@ use tracing::Instrument as _;
 use trireme_https::Settings;
 use trireme_machinery::status::Status;
 
-use super::accept::{self, Form, Objects};
-use super::encode::Style;
-use super::held;
+use super::accept::{self, Encoding, ObjectType};
+use super::encode::EncodeOptions;
+use super::hold_until_sent;
 use super::middleware::Middleware;
 use super::request::{is_too_large, read_body, read_head};
 use super::{respond, websocket};
 use crate::contract::{Context, Request, UserInfo};
-use crate::pipeline::{Engine, PANICKED, Served};
+use crate::pipeline::{Completion, Engine, PANIC_MESSAGE};
 use crate::tables::IncludeObject;
 
 /// Proxies requests: streams to a Pod (exec, attach, port-forward, proxy), and requests for aggregated API servers.
-pub(crate) trait Connect: Send + Sync {
+pub(crate) trait Proxy: Send + Sync {
     /// Whether it handles this request.
-    fn wants(&self, request: &Request) -> bool;
+    fn handles(&self, request: &Request) -> bool;
     /// Handles a request that has been authenticated and authorized.
-    fn connect(
+    fn forward(
         &self,
         context: Arc<Context>,
         http: HttpRequest,
@@ -50,7 +50,7 @@ pub(crate) struct Listener {
     /// The handle that stops it.
     pub(crate) handle: ServerHandle,
     /// Runs until it is stopped.
-    pub(crate) running: LocalBoxFuture<'static, std::io::Result<()>>,
+    pub(crate) task: LocalBoxFuture<'static, std::io::Result<()>>,
 }
 
 /// The peer of a connection.
@@ -62,7 +62,7 @@ pub(super) struct Peer {
 #[derive(Clone)]
 struct State {
     engine: Engine,
-    connect: Option<Arc<dyn Connect>>,
+    proxy: Option<Arc<dyn Proxy>>,
     middleware: Arc<Middleware>,
 }
 
@@ -72,7 +72,7 @@ impl Listener {
     /// Starts the listener with the given number of worker threads. It is listening when this returns.
     pub(crate) fn open(
         engine: Engine,
-        connect: Option<Arc<dyn Connect>>,
+        proxy: Option<Arc<dyn Proxy>>,
         listener: TcpListener,
         tls: &Arc<ServerConfig>,
         middleware: Middleware,
@@ -84,17 +84,17 @@ impl Listener {
             keep_alive: Duration::from_secs(90),
             head: Duration::from_secs(32),
             shutdown: 5,
-            retires: middleware.retires(),
+            retires: middleware.sends_goaway(),
         };
-        let state = State { engine, connect, middleware: Arc::new(middleware) };
-        let server = trireme_https::serve(listener, tls, settings, note_peer, move || {
+        let state = State { engine, proxy, middleware: Arc::new(middleware) };
+        let server = trireme_https::serve(listener, tls, settings, record_peer, move || {
             App::new().app_data(web::Data::new(state.clone())).default_service(web::to(handle))
         })?;
-        Ok(Self { address, handle: server.handle(), running: server.boxed_local() })
+        Ok(Self { address, handle: server.handle(), task: server.boxed_local() })
     }
 }
 
-fn note_peer(connection: &TlsStream<TcpStream>, data: &mut Extensions) {
+fn record_peer(connection: &TlsStream<TcpStream>, data: &mut Extensions) {
     let (tcp, tls) = connection.get_ref();
     let certificates = tls.peer_certificates().unwrap_or_default().iter().map(|c| c.clone().into_owned()).collect();
     data.insert(Peer { address: tcp.peer_addr().ok(), certificates });
@@ -105,13 +105,13 @@ async fn handle(state: web::Data<State>, http: HttpRequest, payload: Payload) ->
         return HttpResponse::RequestHeaderFieldsTooLarge().finish();
     }
     let head = read_head(&http, &state.engine);
-    let _active = match state.middleware.enter(&http, &head) {
-        Ok(guest) => guest,
-        Err(too_late) => return too_late,
+    let _active = match state.middleware.admit(&http, &head) {
+        Ok(active) => active,
+        Err(response) => return response,
     };
     let headers = state.middleware.headers(&http);
     let mut response = if state.middleware.is_preflight(&http) {
-        respond::start(&Context::new(head.info, UserInfo::default()), 204).finish()
+        respond::builder(&Context::new(head.info, UserInfo::default()), 204).finish()
     } else {
         build_response(&state, http, payload, head).await
     };
@@ -125,19 +125,19 @@ async fn build_response(state: &State, http: HttpRequest, payload: Payload, mut 
     let gzip = accepts_gzip(&http);
     head.gzip = gzip;
     let chunked = http.headers().contains_key(header::TRANSFER_ENCODING);
-    let served = AssertUnwindSafe(serve(state, http, payload, head)).catch_unwind().await;
-    match served {
+    let completion = AssertUnwindSafe(serve(state, http, payload, head)).catch_unwind().await;
+    match completion {
         Ok(Outcome::Responded(response)) => response,
-        Ok(Outcome::Served(all)) => {
-            let (served, request, style, rest) = *all;
-            let response = respond::respond(served, &request, style, gzip);
-            if chunked { held(response, rest) } else { response }
+        Ok(Outcome::Completed(parts)) => {
+            let (completion, request, options, rest) = *parts;
+            let response = respond::respond(completion, &request, options, gzip);
+            if chunked { hold_until_sent(response, rest) } else { response }
         }
         Err(_) => {
             // The panic's own message is in the log.
             let context = Context::new(Default::default(), UserInfo::default());
-            let style = style(Form::default());
-            respond::rejected(&context, &Request::default(), &Status::internal(PANICKED), &style)
+            let options = default_options(Encoding::default());
+            respond::error_response(&context, &Request::default(), &Status::internal(PANIC_MESSAGE), &options)
         }
     }
 }
@@ -145,84 +145,95 @@ async fn build_response(state: &State, http: HttpRequest, payload: Payload, mut 
 enum Outcome {
     Responded(HttpResponse),
     /// Includes the unread rest of the request's body.
-    Served(Box<(Served, Request, Style, Payload)>),
+    Completed(Box<(Completion, Request, EncodeOptions, Payload)>),
 }
 
 async fn serve(state: &State, http: HttpRequest, mut payload: Payload, mut request: Request) -> Outcome {
-    let early = async |request: Request, rejection: Status, style: Style, payload: Payload| {
-        let served = state.engine.reject(&request, rejection).await;
-        Outcome::Served(Box::new((served, request, style, payload)))
+    let reject = async |request: Request, rejection: Status, options: EncodeOptions, payload: Payload| {
+        let completion = state.engine.reject(&request, rejection).await;
+        Outcome::Completed(Box::new((completion, request, options, payload)))
     };
-    let (mut style, rejection) = negotiate(&state.engine, &request);
+    let (mut options, rejection) = negotiate(&state.engine, &request);
     // The response comes from another server, so any media type may be requested.
-    if let Some(connect) = state.connect.as_ref().filter(|connect| connect.wants(&request)) {
+    if let Some(proxy) = state.proxy.as_ref().filter(|proxy| proxy.handles(&request)) {
         return match state.engine.admit(&request).await {
             Ok(admitted) => {
-                let pending = connect.connect(admitted.call.context.clone(), http, payload);
+                let pending = proxy.forward(admitted.call.context.clone(), http, payload);
                 let response = pending.instrument(admitted.call.span.clone()).await;
-                let ending = state.engine.passed(&admitted, &request, response.status().as_u16()).await;
-                Outcome::Responded(held(response, ending))
+                let guard = state.engine.response_started(&admitted, &request, response.status().as_u16()).await;
+                Outcome::Responded(hold_until_sent(response, guard))
             }
-            Err(served) => Outcome::Served(Box::new((*served, request, style, payload))),
+            Err(completion) => Outcome::Completed(Box::new((*completion, request, options, payload))),
         };
     }
     if let Some(rejection) = rejection {
-        return early(request, rejection, style, payload).await;
+        return reject(request, rejection, options, payload).await;
     }
     match IncludeObject::parse(request.param("includeObject")) {
-        Ok(include) => style.include = include,
-        Err(rejection) => return early(request, rejection, style, payload).await,
+        Ok(include) => options.include = include,
+        Err(rejection) => return reject(request, rejection, options, payload).await,
     }
-    let socket = match websocket::Negotiated::of(&http, &request.info, style.form.format) {
+    let socket = match websocket::WebSocketUpgrade::negotiate(&http, &request.info, options.encoding.format) {
         Ok(socket) => socket,
-        Err(rejection) => return early(request, rejection, style, payload).await,
+        Err(rejection) => return reject(request, rejection, options, payload).await,
     };
-    let body = takes_body(&request);
-    let body = async { if body { read_body(&http, &mut payload).await } else { Ok(Bytes::new()) } };
-    let served = state.engine.serve_with(&mut request, body).await;
-    style.now = served.context.now;
+    let has_body = uses_body(&request);
+    let body = async { if has_body { read_body(&http, &mut payload).await } else { Ok(Bytes::new()) } };
+    let completion = state.engine.serve_with_body(&mut request, body).await;
+    options.now = completion.context.now;
     match socket {
-        Some(socket) => Outcome::Responded(respond::over_websocket(served, &request, style, socket, payload)),
-        None => Outcome::Served(Box::new((served, request, style, payload))),
+        Some(socket) => Outcome::Responded(respond::over_websocket(completion, &request, options, socket, payload)),
+        None => Outcome::Completed(Box::new((completion, request, options, payload))),
     }
 }
 
 /// Whether the request's body is used. Unused bodies are not read.
-fn takes_body(request: &Request) -> bool {
+fn uses_body(request: &Request) -> bool {
     let info = &request.info;
     info.is_resource && matches!(info.verb.as_str(), "create" | "update" | "patch" | "delete" | "deletecollection")
 }
 
-/// Negotiates the forms of the response and of errors. Also returns an error if the client accepts no form of the
-/// response.
-fn negotiate(engine: &Engine, request: &Request) -> (Style, Option<Status>) {
+/// Negotiates the encodings of the response and of errors. Also returns an error if the client accepts no encoding of
+/// the response.
+fn negotiate(engine: &Engine, request: &Request) -> (EncodeOptions, Option<Status>) {
     let info = &request.info;
     // A client that accepts no error format gets pretty-printed text.
-    let mut rejection = accept::plain(&request.accept).unwrap_or(Form { pretty: true, ..Form::default() });
-    rejection.pretty |= wants_pretty(request);
-    let style = |form: Form| Style { form, rejection: rejection.clone(), ..style(Form::default()) };
+    let mut error_encoding =
+        accept::negotiate_plain(&request.accept).unwrap_or(Encoding { pretty: true, ..Encoding::default() });
+    error_encoding.pretty |= wants_pretty(request);
+    let options_for = |encoding: Encoding| EncodeOptions {
+        encoding,
+        error_encoding: error_encoding.clone(),
+        ..default_options(Encoding::default())
+    };
     let kind =
         if info.is_resource { engine.kinds().by_resource(&info.group, &info.version, &info.resource) } else { None };
-    let Some(kind) = kind else { return (style(rejection.clone()), None) };
-    let objects = match kind.custom {
-        Some(_) => Objects::Custom,
-        None => Objects::Builtin {
-            streams: matches!(info.verb.as_str(), "list" | "watch"),
+    let Some(kind) = kind else { return (options_for(error_encoding.clone()), None) };
+    let object_type = match kind.custom {
+        Some(_) => ObjectType::Custom,
+        None => ObjectType::Builtin {
+            can_stream: matches!(info.verb.as_str(), "list" | "watch"),
             // Kinds and subresources that are never stored have no Table.
-            tables: (!kind.storage.is_empty() || kind.verbs.iter().any(|verb| verb == "list"))
+            has_table: (!kind.storage.is_empty() || kind.verbs.iter().any(|verb| verb == "list"))
                 && !matches!(info.subresource.as_str(), "binding" | "eviction" | "token"),
         },
     };
-    let form = accept::objects(&request.accept, objects)
-        .and_then(|form| if info.verb == "watch" { accept::streams(&form).map(|()| form) } else { Ok(form) });
-    match form {
-        Ok(form) => (style(Form { pretty: form.pretty || wants_pretty(request), ..form }), None),
-        Err(reason) => (style(rejection.clone()), Some(reason)),
+    let encoding = accept::negotiate_objects(&request.accept, object_type).and_then(|encoding| {
+        if info.verb == "watch" { accept::check_streamable(&encoding).map(|()| encoding) } else { Ok(encoding) }
+    });
+    match encoding {
+        Ok(encoding) => (options_for(Encoding { pretty: encoding.pretty || wants_pretty(request), ..encoding }), None),
+        Err(reason) => (options_for(error_encoding.clone()), Some(reason)),
     }
 }
 
-fn style(form: Form) -> Style {
-    Style { rejection: form.clone(), form, include: IncludeObject::default(), now: jiff::Timestamp::now() }
+fn default_options(encoding: Encoding) -> EncodeOptions {
+    EncodeOptions {
+        error_encoding: encoding.clone(),
+        encoding,
+        include: IncludeObject::default(),
+        now: jiff::Timestamp::now(),
+    }
 }
 
 /// Whether to pretty-print: on request, and for browsers and curl.
@@ -234,7 +245,7 @@ fn wants_pretty(request: &Request) -> bool {
     }
 }
 
-/// Matches only the bare name, as upstream does: a quality value could be a refusal (`gzip;q=0`).
+/// Matches only the bare name, as upstream does: a quality value could be an opt-out (`gzip;q=0`).
 fn accepts_gzip(http: &HttpRequest) -> bool {
     let header = http.headers().get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok()).unwrap_or_default();
     header.split(',').any(|coding| coding.trim() == "gzip")
@@ -247,16 +258,16 @@ mod tests {
     /// Like upstream's `ContentEncodingSupported`.
     #[test]
     fn honors_a_gzip_opt_out() {
-        for (requested, is_taken) in [("gzip", true), ("br, gzip", true), ("gzip;q=0", false), ("identity", false)] {
+        for (requested, expected) in [("gzip", true), ("br, gzip", true), ("gzip;q=0", false), ("identity", false)] {
             let request = actix_web::test::TestRequest::default().insert_header((header::ACCEPT_ENCODING, requested));
-            assert_eq!(accepts_gzip(&request.to_http_request()), is_taken, "{requested}");
+            assert_eq!(accepts_gzip(&request.to_http_request()), expected, "{requested}");
         }
     }
 
     /// Like upstream's `isPrettyPrint`.
     #[test]
     fn pretty_prints_for_browsers_and_curl() {
-        for (requested, program, pretty) in [
+        for (requested, user_agent, pretty) in [
             (None, "curl/8.5.0", true),
             (None, "kubectl/v1.37.2", false),
             (Some("true"), "kubectl/v1.37.2", true),
@@ -267,8 +278,8 @@ mod tests {
             (Some(""), "kubectl/v1.37.2", false),
         ] {
             let query = requested.map(|value| ("pretty".to_owned(), value.to_owned())).into_iter().collect();
-            let request = Request { query, user_agent: program.to_owned(), ..Request::default() };
-            assert_eq!(wants_pretty(&request), pretty, "{requested:?} by {program}");
+            let request = Request { query, user_agent: user_agent.to_owned(), ..Request::default() };
+            assert_eq!(wants_pretty(&request), pretty, "{requested:?} from {user_agent}");
         }
     }
 }

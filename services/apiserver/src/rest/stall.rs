@@ -15,16 +15,16 @@ pub(super) fn drop_at<S: Stream + 'static>(deadline: Instant, stream: S) -> impl
     let shared = Rc::clone(&slot);
     let timer = AbortOnDropHandle::new(tokio::task::spawn_local(async move {
         sleep_until(deadline).await;
-        if let Some((_, reader)) = shared.take() {
-            reader.wake();
+        if let Some((_, waker)) = shared.take() {
+            waker.wake();
         }
     }));
     futures::stream::poll_fn(move |cx| {
         // The timer lives as long as the stream.
         let _timer = &timer;
         let mut slot = slot.borrow_mut();
-        let Some((stream, reader)) = slot.as_mut() else { return Poll::Ready(None) };
-        reader.clone_from(cx.waker());
+        let Some((stream, waker)) = slot.as_mut() else { return Poll::Ready(None) };
+        waker.clone_from(cx.waker());
         stream.poll_next_unpin(cx)
     })
 }
@@ -40,7 +40,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     #[tokio::test(start_paused = true)]
-    async fn a_stream_is_dropped_at_its_deadline_whether_or_not_it_is_read() {
+    async fn drops_stream_at_deadline_even_if_unread() {
         let test = async {
             let item = Rc::new(());
             let mut unread = drop_at(Instant::now() + MINUTE, futures::stream::repeat(item.clone()));

@@ -12,23 +12,23 @@ use trireme_kinds::Kind;
 use trireme_machinery::schema::zero;
 
 use super::accept::Format;
-use super::encode::{self, Style};
+use super::encode::{self, EncodeOptions};
 use super::{event_cache, protobuf, stall};
 use crate::cache::Change;
 use crate::contract::Context;
 use crate::pipeline::{ObjectBody, WatchItem, Watcher};
 
 /// Lines that are ready together are sent in one chunk, up to this size.
-const CHUNK: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 /// Streams a watch's events until it ends.
 pub(super) fn respond(
     mut response: HttpResponseBuilder,
     mut watcher: Watcher,
-    style: Style,
+    options: EncodeOptions,
     context: Arc<Context>,
 ) -> HttpResponse {
-    let content_type = match style.form.format {
+    let content_type = match options.encoding.format {
         Format::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
         _ => Format::Json.media_type(),
     };
@@ -39,13 +39,13 @@ pub(super) fn respond(
         let mut first = true;
         while let Some(item) = watcher.next().await {
             // Usually there is only one event, which is sent without a copy.
-            let begin = line(&watcher, &item, &style, &mut first);
-            let mut more = Vec::new();
-            while begin.len() + more.len() < CHUNK {
-                let Some(item) = watcher.ready() else { break };
-                more.extend_from_slice(&line(&watcher, &item, &style, &mut first));
+            let head = encode_item(&watcher, &item, &options, &mut first);
+            let mut tail = Vec::new();
+            while head.len() + tail.len() < CHUNK_BYTES {
+                let Some(item) = watcher.try_next() else { break };
+                tail.extend_from_slice(&encode_item(&watcher, &item, &options, &mut first));
             }
-            let chunk = if more.is_empty() { begin } else { [&begin[..], &more[..]].concat().into() };
+            let chunk = if tail.is_empty() { head } else { [&head[..], &tail[..]].concat().into() };
             yield Ok::<Bytes, std::io::Error>(chunk);
         }
     };
@@ -53,36 +53,42 @@ pub(super) fn respond(
 }
 
 /// Yields a watch's events one by one, for a transport that has its own framing.
-pub(super) fn messages(mut watcher: Watcher, style: Style, context: Arc<Context>) -> impl Stream<Item = Bytes> {
-    let length = if style.form.format == Format::Protobuf { size_of::<u32>() } else { 0 };
+pub(super) fn messages(
+    mut watcher: Watcher,
+    options: EncodeOptions,
+    context: Arc<Context>,
+) -> impl Stream<Item = Bytes> {
+    let prefix_len = if options.encoding.format == Format::Protobuf { size_of::<u32>() } else { 0 };
     let deadline = watcher.stall_deadline();
     let messages = stream! {
         let _context = context;
         let mut first = true;
         while let Some(item) = watcher.next().await {
-            let line = line(&watcher, &item, &style, &mut first);
+            let line = encode_item(&watcher, &item, &options, &mut first);
             if !line.is_empty() {
-                yield line.slice(length..);
+                yield line.slice(prefix_len..);
             }
         }
     };
     stall::drop_at(deadline, messages)
 }
 
-/// Encodes one item. Watchers that requested the same form share the bytes.
-fn line(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool) -> Bytes {
+/// Encodes one item. Watchers that requested the same encoding share the bytes.
+fn encode_item(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, first: &mut bool) -> Bytes {
     let mut encode = || {
         let mut out = Vec::new();
-        event(watcher, item, style, first, &mut out);
+        write_event(watcher, item, options, first, &mut out);
         Bytes::from(out)
     };
     match item {
-        WatchItem::Event(change, stored) => event_cache::event(*change, stored, &watcher.kind, &style.form, encode),
+        WatchItem::Event(change, stored) => {
+            event_cache::get_or_encode(*change, stored, &watcher.kind, &options.encoding, encode)
+        }
         _ => encode(),
     }
 }
 
-fn event(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool, out: &mut Vec<u8>) {
+fn write_event(watcher: &Watcher, item: &WatchItem, options: &EncodeOptions, first: &mut bool, out: &mut Vec<u8>) {
     let (name, object) = match item {
         WatchItem::Event(change, stored) => {
             let name = match change {
@@ -91,18 +97,18 @@ fn event(watcher: &Watcher, item: &WatchItem, style: &Style, first: &mut bool, o
                 Change::Deleted => "DELETED",
             };
             let object = encode::body_of(&watcher.kind, stored);
-            (name, encode::event_object(&watcher.kind, object, style, mem::take(first)))
+            (name, encode::event_object(&watcher.kind, object, options, mem::take(first)))
         }
         WatchItem::Bookmark(revision, initial) => {
             let object = bookmark(&watcher.kind, *revision, *initial);
-            ("BOOKMARK", encode::event_object(&watcher.kind, object, style, mem::take(first)))
+            ("BOOKMARK", encode::event_object(&watcher.kind, object, options, mem::take(first)))
         }
         WatchItem::Error(status) => {
-            ("ERROR", encode::event_value(&serde_json::to_value(status).unwrap_or_default(), style))
+            ("ERROR", encode::event_value(&serde_json::to_value(status).unwrap_or_default(), options))
         }
         WatchItem::Progress(_) => return,
     };
-    if style.form.format == Format::Protobuf {
+    if options.encoding.format == Format::Protobuf {
         return protobuf::event(name, &object, out);
     }
     out.reserve(object.len() + name.len() + r#"{"type":"","object":}"#.len() + 1);

@@ -11,17 +11,17 @@ use bytes::Bytes;
 ///
 /// If a chunked request body is dropped, the server waits indefinitely for the rest of it so that it can reuse the
 /// connection. If the body is still held when the response completes, the server closes the connection.
-struct Held<R> {
+struct GuardedBody<R> {
     body: BoxBody,
-    _rest: R,
+    _guard: R,
 }
 
 /// Wraps a response so that it closes the connection if the request's body has not ended by then.
-pub(crate) fn held<R: Unpin + 'static>(response: HttpResponse, rest: R) -> HttpResponse {
-    response.map_body(|_, body| BoxBody::new(Held { body, _rest: rest }))
+pub(crate) fn hold_until_sent<R: Unpin + 'static>(response: HttpResponse, guard: R) -> HttpResponse {
+    response.map_body(|_, body| BoxBody::new(GuardedBody { body, _guard: guard }))
 }
 
-impl<R: Unpin> MessageBody for Held<R> {
+impl<R: Unpin> MessageBody for GuardedBody<R> {
     type Error = <BoxBody as MessageBody>::Error;
 
     fn size(&self) -> BodySize {

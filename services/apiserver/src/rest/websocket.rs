@@ -20,7 +20,7 @@ const BINARY: &str = "binary.k8s.io";
 const BASE64: &str = "base64.binary.k8s.io";
 
 /// The settings negotiated with a WebSocket client.
-pub(super) struct Negotiated {
+pub(super) struct WebSocketUpgrade {
     http: HttpRequest,
     protocol: Option<HeaderValue>,
     framing: Framing,
@@ -34,64 +34,71 @@ enum Framing {
     Base64,
 }
 
-// === impl Negotiated ===
+// === impl WebSocketUpgrade ===
 
-impl Negotiated {
+impl WebSocketUpgrade {
     /// Returns `None` if no WebSocket is requested, or this response cannot be sent over one.
     ///
     /// # Errors
     /// The same as kube-apiserver's handshake: a watch needs an `Origin` and at most one protocol, and a log needs a
     /// known protocol.
-    pub(super) fn of(http: &HttpRequest, info: &RequestInfo, format: Format) -> Result<Option<Self>, Status> {
+    pub(super) fn negotiate(http: &HttpRequest, info: &RequestInfo, format: Format) -> Result<Option<Self>, Status> {
         let is_watch = info.verb == "watch";
-        if !(is_watch || info.subresource == "log") || Upgrade::asked(http) != Some(Upgrade::WebSocket) {
+        if !(is_watch || info.subresource == "log") || Upgrade::requested(http) != Some(Upgrade::WebSocket) {
             return Ok(None);
         }
         let values = http.headers().get_all(header::SEC_WEBSOCKET_PROTOCOL).filter_map(|value| value.to_str().ok());
         let offered: Vec<&str> =
             values.flat_map(|value| value.split(',')).map(str::trim).filter(|offer| !is_token(offer)).collect();
-        let (protocol, framing) = if is_watch { of_watch(http, &offered, format)? } else { of_log(&offered)? };
+        let (protocol, framing) =
+            if is_watch { watch_protocol(http, &offered, format)? } else { log_protocol(&offered)? };
         let protocol = protocol.and_then(|protocol| HeaderValue::from_str(protocol).ok());
         Ok(Some(Self { http: http.clone(), protocol, framing }))
     }
 
     /// Switches protocols and sends the messages, until they end or the client disconnects.
     pub(super) fn send(self, payload: Payload, messages: impl Stream<Item = Bytes> + 'static) -> HttpResponse {
-        let (mut response, session, message) = match actix_ws::handle(&self.http, payload) {
+        let (mut response, session, incoming) = match actix_ws::handle(&self.http, payload) {
             Ok(socket) => socket,
-            Err(handshake) => return handshake.error_response(),
+            Err(error) => return error.error_response(),
         };
         if let Some(protocol) = self.protocol {
             response.headers_mut().insert(header::SEC_WEBSOCKET_PROTOCOL, protocol);
         }
-        actix_web::rt::spawn(carry(session, message, messages, self.framing));
+        actix_web::rt::spawn(forward(session, incoming, messages, self.framing));
         response
     }
 }
 
-fn of_watch<'a>(http: &HttpRequest, offered: &[&'a str], format: Format) -> Result<(Option<&'a str>, Framing), Status> {
+fn watch_protocol<'a>(
+    http: &HttpRequest,
+    offered: &[&'a str],
+    format: Format,
+) -> Result<(Option<&'a str>, Framing), Status> {
     if !http.headers().contains_key(header::ORIGIN) {
-        return Err(Status::failure(403, Reason::Forbidden, "a watch over a WebSocket needs the header Origin"));
+        return Err(Status::failure(403, Reason::Forbidden, "a WebSocket watch requires the Origin header"));
     }
     if offered.len() > 1 {
-        return Err(Status::bad_request("a watch over a WebSocket takes one protocol at most"));
+        return Err(Status::bad_request("a WebSocket watch accepts at most one subprotocol"));
     }
     Ok((offered.first().copied(), if format == Format::Protobuf { Framing::Binary } else { Framing::Text }))
 }
 
-fn of_log<'a>(offered: &[&'a str]) -> Result<(Option<&'a str>, Framing), Status> {
+fn log_protocol<'a>(offered: &[&'a str]) -> Result<(Option<&'a str>, Framing), Status> {
     match offered.iter().copied().find(|offer| [BINARY, BASE64].contains(offer)) {
-        None if !offered.is_empty() => {
-            Err(Status::failure(403, Reason::Forbidden, format!("the protocols of a log are {BINARY} and {BASE64}")))
-        }
+        None if !offered.is_empty() => Err(Status::failure(
+            403,
+            Reason::Forbidden,
+            format!("the supported log subprotocols are {BINARY} and {BASE64}"),
+        )),
         Some(BASE64) => Ok((Some(BASE64), Framing::Base64)),
         protocol => Ok((protocol, Framing::Binary)),
     }
 }
 
-async fn carry(
+async fn forward(
     mut session: Session,
-    mut reported: MessageStream,
+    mut incoming: MessageStream,
     messages: impl Stream<Item = Bytes>,
     framing: Framing,
 ) -> Result<(), Closed> {
@@ -104,7 +111,7 @@ async fn carry(
                 (Some(bytes), Framing::Base64) => session.text(STANDARD.encode(bytes)).await?,
                 (None, _) => break,
             },
-            word = reported.next() => match word {
+            frame = incoming.next() => match frame {
                 Some(Ok(Message::Ping(data))) => session.pong(&data).await?,
                 Some(Ok(Message::Close(_)) | Err(_)) | None => break,
                 Some(Ok(_)) => {}

@@ -1,5 +1,5 @@
-//! Who made a write. It is stored in the write's own transaction, so the change feed has it for every acknowledged write,
-//! whether or not the request was traced or audited.
+//! Records the author of a write. It is stored in the write's own transaction, so the change feed has it for every
+//! acknowledged write, whether or not the request was traced or audited.
 
 use bytes::Bytes;
 use serde::Serialize;

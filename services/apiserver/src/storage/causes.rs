@@ -6,14 +6,14 @@ use trireme_telemetry::{Cause, TraceParent};
 
 /// Converts a cause from the store's form. Returns `None` if the store has none.
 pub(crate) fn from_store(cause: &store::Cause) -> Option<Cause> {
-    let read = Cause {
+    let parsed = Cause {
         cause: TraceParent::parse(&cause.cause),
         intent: TraceParent::parse(&cause.intent),
         cause_time: cause.cause_unix_nanos,
         intent_time: cause.intent_unix_nanos,
         inferred: cause.inferred,
     };
-    (!read.is_empty()).then_some(read)
+    (!parsed.is_empty()).then_some(parsed)
 }
 
 /// Converts a cause to the store's form. An untraced write still carries its time, `now`, by which its writer

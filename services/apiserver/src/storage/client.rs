@@ -37,7 +37,7 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
 /// The number of keys per page of a long read.
-const PAGE: i64 = 1000;
+const SCAN_PAGE_KEYS: i64 = 1000;
 
 type Transport = ClientTraceService<Channel>;
 
@@ -60,7 +60,7 @@ pub(crate) struct Client {
     /// Replaced when a certificate file changes.
     members: Arc<Reloading<Vec<Member>>>,
     current: Arc<AtomicUsize>,
-    cluster: Arc<AtomicU64>,
+    cluster_id: Arc<AtomicU64>,
 }
 
 /// A response, and whether an earlier attempt of the call may have taken effect unnoticed.
@@ -69,12 +69,12 @@ pub(crate) struct CallResult<T> {
     /// The response.
     pub(crate) response: T,
     /// Whether an earlier attempt ended without a response.
-    pub(crate) repeated: bool,
+    pub(crate) retried: bool,
 }
 
 /// Which keys under a prefix to read.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Page<'a> {
+pub(crate) struct PageRequest<'a> {
     /// Start after this key, or at the prefix itself if it is empty.
     pub(crate) after: &'a str,
     /// The maximum number of keys; 0 is unlimited.
@@ -90,7 +90,7 @@ impl Client {
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
         let servers = Servers {
             urls: config.etcd_servers.clone(),
-            authority: config.etcd_cafile.clone(),
+            ca_file: config.etcd_cafile.clone(),
             identity: config.etcd_certfile.clone().zip(config.etcd_keyfile.clone()),
         };
         if servers.connect()?.is_empty() {
@@ -101,7 +101,7 @@ impl Client {
             let _entered = runtime.enter();
             servers.connect().map_err(|error| trireme_service::Error::Certificate(error.to_string()))
         })?;
-        Ok(Self { members, current: Arc::default(), cluster: Arc::default() })
+        Ok(Self { members, current: Arc::default(), cluster_id: Arc::default() })
     }
 
     /// The member that responded last.
@@ -122,7 +122,7 @@ impl Client {
     }
 
     /// Abandons the current member, so that the next call goes to another.
-    pub(crate) fn give_up(&self) {
+    pub(crate) fn fail_over(&self) {
         self.switch_member(self.current.load(Ordering::Relaxed));
     }
 
@@ -132,25 +132,25 @@ impl Client {
         F: Future<Output = Result<Response<T>, tonic::Status>>,
     {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF).with_jitter(1.0);
-        let mut repeated = false;
+        let mut retried = false;
         loop {
-            let (at, member) = self.current_member();
-            let until = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
-            let mut switches = true;
-            let reason = match timeout_at(until, op(member)).await {
-                Ok(Ok(response)) => return Ok(CallResult { response: response.into_inner(), repeated }),
-                Ok(Err(status)) if transient(&status) => {
-                    switches = !is_leader_change(&status);
+            let (index, member) = self.current_member();
+            let attempt_deadline = deadline.min(Instant::now() + ATTEMPT_TIMEOUT);
+            let mut should_switch = true;
+            let reason = match timeout_at(attempt_deadline, op(member)).await {
+                Ok(Ok(response)) => return Ok(CallResult { response: response.into_inner(), retried }),
+                Ok(Err(status)) if is_transient(&status) => {
+                    should_switch = !is_leader_change(&status);
                     status.message().to_owned()
                 }
-                Ok(Err(status)) => return Err(rejection(status)),
-                Err(_) => "no answer".to_owned(),
+                Ok(Err(status)) => return Err(to_error(status)),
+                Err(_) => "no response".to_owned(),
             };
-            repeated = true;
-            if switches {
-                self.switch_member(at);
+            retried = true;
+            if should_switch {
+                self.switch_member(index);
             }
-            let delay = backoff.wait();
+            let delay = backoff.next_delay();
             if Instant::now() + delay >= deadline {
                 return Err(Error::StoreTimeout(reason));
             }
@@ -167,37 +167,42 @@ impl Client {
 
     /// Sends one Range request.
     pub(crate) async fn range(&self, request: RangeRequest, deadline: Instant) -> Result<RangeResponse, Error> {
-        let responded = self
+        let result = self
             .call(deadline, |mut member| {
                 let request = request.clone();
                 async move { member.kv.range(request).await }
             })
             .await?;
-        if let Some(header) = &responded.response.header {
-            self.cluster.store(header.cluster_id, Ordering::Relaxed);
+        if let Some(header) = &result.response.header {
+            self.cluster_id.store(header.cluster_id, Ordering::Relaxed);
         }
-        Ok(responded.response)
+        Ok(result.response)
     }
 
     /// The store's identity and its linearizable revision; None for etcd, which has no such call.
     pub(crate) async fn read_index(&self, deadline: Instant) -> Result<Option<ReadIndexResponse>, Error> {
-        let pending = |mut member: Member| async move {
+        let op = |mut member: Member| async move {
             match member.store.read_index(ReadIndexRequest {}).await {
                 Ok(response) => Ok(response.map(Some)),
                 Err(status) if status.code() == Code::Unimplemented => Ok(tonic::Response::new(None)),
                 Err(status) => Err(status),
             }
         };
-        Ok(self.call(deadline, pending).await?.response)
+        Ok(self.call(deadline, op).await?.response)
     }
 
     /// The id of the store's cluster; 0 before the store was first read.
     pub(crate) fn cluster_id(&self) -> u64 {
-        self.cluster.load(Ordering::Relaxed)
+        self.cluster_id.load(Ordering::Relaxed)
     }
 
-    /// Reads one page of the keys under `prefix`, in order. The response says whether there are more.
-    pub(crate) async fn page(&self, prefix: &str, page: Page<'_>, deadline: Instant) -> Result<RangeResponse, Error> {
+    /// Reads one page of the keys under `prefix`, in order. The response reports whether there are more.
+    pub(crate) async fn page(
+        &self,
+        prefix: &str,
+        page: PageRequest<'_>,
+        deadline: Instant,
+    ) -> Result<RangeResponse, Error> {
         let start = if page.after.is_empty() { prefix.to_owned() } else { format!("{}\0", page.after) };
         let request = RangeRequest {
             key: start.into_bytes().into(),
@@ -209,29 +214,29 @@ impl Client {
         self.range(request, deadline).await
     }
 
-    /// Reads every key under `prefix` at a single revision, passing each page to `each`. Returns that revision.
+    /// Reads every key under `prefix` at a single revision, passing each page to `on_page`. Returns that revision.
     pub(crate) async fn scan(
         &self,
         prefix: &str,
-        at: i64,
+        at_revision: i64,
         timeout: Duration,
-        mut each: impl FnMut(Vec<KeyValue>),
+        mut on_page: impl FnMut(Vec<KeyValue>),
     ) -> Result<i64, Error> {
-        let mut revision_read = at;
+        let mut read_revision = at_revision;
         let mut after = String::new();
         loop {
-            let page = Page { after: &after, limit: PAGE, revision: revision_read };
+            let page = PageRequest { after: &after, limit: SCAN_PAGE_KEYS, revision: read_revision };
             let response = self.page(prefix, page, Instant::now() + timeout).await?;
-            if revision_read == 0 {
-                revision_read = revision(&response);
+            if read_revision == 0 {
+                read_revision = revision(&response);
             }
             let more = response.more;
             if let Some(last) = response.kvs.last() {
                 after = String::from_utf8_lossy(&last.key).into_owned();
             }
-            each(response.kvs);
+            on_page(response.kvs);
             if !more {
-                return Ok(revision_read);
+                return Ok(read_revision);
             }
         }
     }
@@ -271,7 +276,7 @@ pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
 }
 
 /// Whether a retry, on another member or later on the same one, may succeed.
-pub(crate) fn transient(status: &tonic::Status) -> bool {
+pub(crate) fn is_transient(status: &tonic::Status) -> bool {
     match status.code() {
         Code::Unavailable | Code::Cancelled | Code::DeadlineExceeded | Code::Aborted => true,
         // The connection broke during the call.
@@ -289,12 +294,12 @@ fn is_leader_change(status: &tonic::Status) -> bool {
     )
 }
 
-fn rejection(status: tonic::Status) -> Error {
+fn to_error(status: tonic::Status) -> Error {
     let message = status.message();
     if message.contains("has been compacted") {
         Error::Compacted
     } else if message.contains("future revision") {
-        Error::Future
+        Error::FutureRevision
     } else if message.contains("space exceeded") {
         Error::NoSpace
     } else if message == TOO_LARGE || message.contains("message larger than max") {
@@ -307,25 +312,25 @@ fn rejection(status: tonic::Status) -> Error {
 /// The store's members, and the files with which to authenticate them and the API server.
 struct Servers {
     urls: Vec<String>,
-    authority: Option<PathBuf>,
+    ca_file: Option<PathBuf>,
     identity: Option<(PathBuf, PathBuf)>,
 }
 
 impl Servers {
     fn files(&self) -> Vec<PathBuf> {
         let identity = self.identity.iter().flat_map(|(certificate, key)| [certificate, key]);
-        identity.chain(&self.authority).cloned().collect()
+        identity.chain(&self.ca_file).cloned().collect()
     }
 
     fn connect(&self) -> Result<Vec<Member>, Error> {
         let mut tls = ClientTlsConfig::new();
-        if let Some(path) = &self.authority {
+        if let Some(path) = &self.ca_file {
             tls = tls.ca_certificate(Certificate::from_pem(read(path)?));
         }
         if let Some((certificate, key)) = &self.identity {
             tls = tls.identity(Identity::from_pem(read(certificate)?, read(key)?));
         }
-        let member = |url: &String| channel(url, &tls).map_err(|source| Error::Server { url: url.clone(), source });
+        let member = |url: &String| channel(url, &tls).map_err(|source| Error::StoreUrl { url: url.clone(), source });
         self.urls.iter().map(|url| member(url).map(Member::new)).collect()
     }
 }
@@ -358,7 +363,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_end_of_a_prefix() {
+    fn computes_prefix_end() {
         assert_eq!(prefix_end(b"/a/"), b"/a0");
         assert_eq!(prefix_end(b"a\xff"), b"b");
         assert_eq!(prefix_end(b"\xff"), b"\0");
@@ -373,7 +378,7 @@ mod tests {
         (listener, Client::new(&config).unwrap())
     }
 
-    async fn waits_for(client: &Client) -> Duration {
+    async fn time_to_fail(client: &Client) -> Duration {
         let started = Instant::now();
         client.member().kv.range(RangeRequest::default()).await.unwrap_err();
         started.elapsed()
@@ -382,11 +387,11 @@ mod tests {
     #[tokio::test]
     async fn fails_over_from_an_unresponsive_member() {
         let (_listener, client) = unresponsive("http").await;
-        let waited = waits_for(&client).await;
+        let waited = time_to_fail(&client).await;
         assert!(waited >= KEEPALIVE && waited < ATTEMPT_TIMEOUT, "an open connection: {waited:?}");
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (_listener, client) = unresponsive("https").await;
-        let waited = waits_for(&client).await;
+        let waited = time_to_fail(&client).await;
         assert!(waited < ATTEMPT_TIMEOUT, "a new connection: {waited:?}");
     }
 

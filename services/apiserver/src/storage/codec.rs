@@ -15,8 +15,8 @@ use trireme_machinery::codec::{deep, protobuf};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_telemetry::Cause;
 
-use super::parts::Parts;
-use super::printed::Printed;
+use super::raw_object::RawObject;
+use super::serialized::Serialized;
 use crate::contract::{Pairs, Stored, TypeMeta};
 use crate::error::{Error, ValueError};
 
@@ -45,11 +45,11 @@ impl Codec {
     }
 
     /// Creates the codec for a CRD's kind.
-    pub(crate) fn of(defined: &Defined) -> Self {
-        let Defined { stored, versions, .. } = defined;
+    pub(crate) fn for_crd(crd: &Defined) -> Self {
+        let Defined { stored, versions, .. } = crd;
         // Without a conversion webhook, every object is read as the storage version.
-        let by_webhook = stored.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
-        let older = versions.iter().filter(|kind| by_webhook && kind.version != stored.version);
+        let uses_webhook = stored.custom.as_ref().is_some_and(|custom| custom.conversion.is_some());
+        let older = versions.iter().filter(|kind| uses_webhook && kind.version != stored.version);
         let older = older.cloned().map(Self::new).collect();
         Self { versions: versions.as_slice().into(), older, ..Self::new(stored.clone()) }
     }
@@ -62,42 +62,42 @@ impl Codec {
         revision: i64,
         cause: Option<Arc<Cause>>,
     ) -> Result<Stored, Error> {
-        let read = if value.starts_with(protobuf::MAGIC) {
-            self.read_protobuf(value).map(|object| self.make(key, &object, revision, cause))
-        } else if !deep::can_be_kept(value) {
+        let result = if value.starts_with(protobuf::MAGIC) {
+            self.read_protobuf(value).map(|object| self.build(key, &object, revision, cause))
+        } else if !deep::is_within_depth_limit(value) {
             Err(ValueError::TooDeep)
         } else if self.kind.custom.is_some() || may_lack_defaults(value) {
             // Its CRD or its kind's defaults may have changed since it was written.
             deep::from_slice(value).map_err(ValueError::from).and_then(|object| {
-                let codec = self.version_of(&object);
-                let object = codec.complete(object)?;
-                let printed = Printed::of(&object);
-                let raw = (printed.value() != value).then(|| Bytes::copy_from_slice(value));
-                Ok(Stored { raw, ..codec.known(key, &object, &printed, revision, cause) })
+                let codec = self.codec_for(&object);
+                let object = codec.apply_defaults(object)?;
+                let serialized = Serialized::new(&object);
+                let raw = (serialized.value() != value).then(|| Bytes::copy_from_slice(value));
+                Ok(Stored { raw, ..codec.build_from_parts(key, &object, &serialized, revision, cause) })
             })
         } else {
             self.parse(key, value, revision, cause).map_err(ValueError::from)
         };
-        read.map_err(|source| Error::Value { key: key.to_owned(), source })
+        result.map_err(|source| Error::Value { key: key.to_owned(), source })
     }
 
     /// The codec of the version that a value names.
-    fn version_of(&self, object: &Value) -> &Self {
+    fn codec_for(&self, object: &Value) -> &Self {
         self.older.iter().find(|codec| object["apiVersion"] == *codec.type_meta.api_version).unwrap_or(self)
     }
 
     /// Decodes a value written by an upstream API server.
     fn read_protobuf(&self, value: &[u8]) -> Result<Value, ValueError> {
         let kind = &self.kind;
-        let unknown = protobuf::open(value)?;
+        let unknown = protobuf::decode_envelope(value)?;
         if unknown.kind != kind.kind || unknown.api_version != kind.api_version() {
-            return Err(ValueError::Kind { kind: unknown.kind, api_version: unknown.api_version });
+            return Err(ValueError::KindMismatch { kind: unknown.kind, api_version: unknown.api_version });
         }
-        self.complete(protobuf::decode(&kind.schema, kind.ty, unknown.raw)?)
+        self.apply_defaults(protobuf::decode(&kind.schema, kind.ty, unknown.raw)?)
     }
 
     /// Applies defaults to an object and prunes its unknown fields.
-    fn complete(&self, object: Value) -> Result<Value, ValueError> {
+    fn apply_defaults(&self, object: Value) -> Result<Value, ValueError> {
         let kind = &self.kind;
         let (mut object, _) =
             kind.decode(object, Strictness::Ignore).map_err(|status| ValueError::SchemaMismatch(Box::new(status)))?;
@@ -106,29 +106,29 @@ impl Codec {
     }
 
     /// Builds a `Stored` from an already decoded object.
-    pub(crate) fn make(&self, key: &str, object: &Value, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
-        self.known(key, object, &Printed::of(object), revision, cause)
+    pub(crate) fn build(&self, key: &str, object: &Value, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
+        self.build_from_parts(key, object, &Serialized::new(object), revision, cause)
     }
 
     /// Returns the value to store for an object, and the object as it will be read back, without its revision and
-    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read. `raw_member` is a
-    /// member that is already serialized.
+    /// cause. The latter is `None` for a custom resource, because its CRD is applied again on every read. `raw_member`
+    /// is a member that is already serialized.
     pub(crate) fn write(&self, key: &str, object: &Value, raw_member: Option<(&str, &str)>) -> (Bytes, Option<Stored>) {
-        let printed = Printed::with_raw_member(object, raw_member);
-        let stored = self.kind.custom.is_none().then(|| self.known(key, object, &printed, 0, None));
-        (printed.into_value(), stored)
+        let serialized = Serialized::with_raw_member(object, raw_member);
+        let stored = self.kind.custom.is_none().then(|| self.build_from_parts(key, object, &serialized, 0, None));
+        (serialized.into_value(), stored)
     }
 
     /// Builds a `Stored` from an object that is available both parsed and serialized.
-    fn known(
+    fn build_from_parts(
         &self,
         key: &str,
         object: &Value,
-        printed: &Printed<'_>,
+        serialized: &Serialized<'_>,
         revision: i64,
         cause: Option<Arc<Cause>>,
     ) -> Stored {
-        self.assemble(key, &printed.metadata(), &printed.members(), self.fields(object), revision, cause)
+        self.assemble(key, &serialized.metadata(), &serialized.members(), self.fields(object), revision, cause)
     }
 
     fn parse(
@@ -138,7 +138,7 @@ impl Codec {
         revision: i64,
         cause: Option<Arc<Cause>>,
     ) -> Result<Stored, serde_json::Error> {
-        let parts: Parts<'_> = serde_json::from_slice(value)?;
+        let parts: RawObject<'_> = serde_json::from_slice(value)?;
         let metadata = parts.get("metadata").map(serde_json::from_str).transpose()?.unwrap_or_default();
         let fields = self.fields(&parts.pick(&self.kind.hooks.selectable_field_paths())?);
         Ok(self.assemble(key, &metadata, &parts, fields, revision, cause))
@@ -154,20 +154,20 @@ impl Codec {
     fn assemble(
         &self,
         key: &str,
-        metadata: &Parts<'_>,
-        parts: &Parts<'_>,
+        metadata: &RawObject<'_>,
+        parts: &RawObject<'_>,
         fields: Pairs,
         revision: i64,
         cause: Option<Arc<Cause>>,
     ) -> Stored {
-        let labels: BTreeMap<Box<str>, Option<Box<str>>> = metadata.read("labels");
-        let (body, managers) = print(metadata, revision, parts);
+        let labels: BTreeMap<Box<str>, Option<Box<str>>> = metadata.parse_or_default("labels");
+        let (body, managed_fields) = write_body(metadata, revision, parts);
         Stored {
             type_meta: self.type_meta.clone(),
             key: key.into(),
-            namespace: metadata.read("namespace"),
-            name: metadata.read("name"),
-            uid: metadata.read("uid"),
+            namespace: metadata.parse_or_default("namespace"),
+            name: metadata.parse_or_default("name"),
+            uid: metadata.parse_or_default("uid"),
             revision,
             cause,
             labels: labels.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect(),
@@ -175,13 +175,14 @@ impl Codec {
             body,
             raw: None,
             stale: false,
-            managers,
+            managed_fields,
         }
     }
 }
 
-/// Whether a value has a field that the first release stored without its default. Such an object is defaulted when it is read.
-/// Otherwise any update of a Pod would look like a forbidden change to its spec, and any update of a Deployment like a new template.
+/// Whether a value has a field that the first release stored without its default. Such an object is defaulted when it
+/// is read. Otherwise any update of a Pod would look like a forbidden change to its spec, and any update of a
+/// Deployment like a new template.
 fn may_lack_defaults(value: &[u8]) -> bool {
     const MARKERS: [&str; 3] = [r#""service":null"#, r#""azureDisk":"#, r#""fileKeyRef":"#];
     std::str::from_utf8(value).is_ok_and(|text| MARKERS.iter().any(|marker| text.contains(marker)))
@@ -189,39 +190,39 @@ fn may_lack_defaults(value: &[u8]) -> bool {
 
 /// Returns the same content at another revision, such as an object's last version at the revision of its deletion.
 pub(crate) fn at_revision(last: &Stored, revision: i64, cause: Option<Arc<Cause>>) -> Stored {
-    let (before, now) = (last.revision.to_string(), revision.to_string());
-    let rest = last.body.get(BODY_PREFIX.len() + before.len()..).unwrap_or_default();
-    let body = [BODY_PREFIX.as_bytes(), now.as_bytes(), rest].concat().into();
-    let moved = |at: usize| at + now.len() - before.len();
-    let managers = moved(last.managers.start)..moved(last.managers.end);
-    Stored { revision, cause, body, managers, ..last.clone() }
+    let (old_revision, new_revision) = (last.revision.to_string(), revision.to_string());
+    let rest = last.body.get(BODY_PREFIX.len() + old_revision.len()..).unwrap_or_default();
+    let body = [BODY_PREFIX.as_bytes(), new_revision.as_bytes(), rest].concat().into();
+    let shift = |at: usize| at + new_revision.len() - old_revision.len();
+    let managed_fields = shift(last.managed_fields.start)..shift(last.managed_fields.end);
+    Stored { revision, cause, body, managed_fields, ..last.clone() }
 }
 
 /// Returns the body of a [`Stored`] and the range of its managed fields, which come last in the metadata.
-pub(super) fn print(metadata: &Parts<'_>, revision: i64, parts: &Parts<'_>) -> (Bytes, Range<usize>) {
-    let mut body = Vec::with_capacity(BODY_PREFIX.len() + parts.length() + 24);
+pub(super) fn write_body(metadata: &RawObject<'_>, revision: i64, parts: &RawObject<'_>) -> (Bytes, Range<usize>) {
+    let mut body = Vec::with_capacity(BODY_PREFIX.len() + parts.min_len() + 24);
     body.extend_from_slice(BODY_PREFIX.as_bytes());
     body.extend_from_slice(revision.to_string().as_bytes());
     body.push(b'"');
     for (name, value) in metadata.iter().filter(|(name, _)| !matches!(*name, "resourceVersion" | "managedFields")) {
-        push(&mut body, name, value);
+        push_member(&mut body, name, value);
     }
-    let managed = body.len();
-    if let Some(managers) = metadata.get("managedFields") {
-        push(&mut body, "managedFields", managers);
+    let managed_range = body.len();
+    if let Some(managed_fields) = metadata.get("managedFields") {
+        push_member(&mut body, "managedFields", managed_fields);
     }
-    let managed = managed..body.len();
+    let managed_range = managed_range..body.len();
     body.push(b'}');
     for (name, value) in parts.iter().filter(|(name, _)| !matches!(*name, "metadata" | "kind" | "apiVersion")) {
-        push(&mut body, name, value);
+        push_member(&mut body, name, value);
     }
     body.push(b'}');
     body.shrink_to_fit();
-    (body.into(), managed)
+    (body.into(), managed_range)
 }
 
 /// Appends a member to a non-empty object.
-pub(super) fn push(body: &mut Vec<u8>, name: &str, value: &str) {
+pub(super) fn push_member(body: &mut Vec<u8>, name: &str, value: &str) {
     body.push(b',');
     body.extend_from_slice(Value::from(name).to_string().as_bytes());
     body.push(b':');
@@ -230,7 +231,7 @@ pub(super) fn push(body: &mut Vec<u8>, name: &str, value: &str) {
 
 /// Returns the value to store for an object. It omits the resourceVersion, which the store assigns.
 pub(crate) fn value(object: &Value) -> Bytes {
-    Printed::of(object).into_value()
+    Serialized::new(object).into_value()
 }
 
 #[cfg(test)]
@@ -241,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_of_the_first_release_is_read_with_todays_defaults() {
+    fn pod_from_first_release_gets_current_defaults() {
         let codec = Codec::new(Registry::builtin().by_resource("", "v1", "pods").unwrap());
         let container = json!({"name": "c", "livenessProbe": {"grpc": {"port": 1, "service": null}}});
         let pod = json!({"metadata": {"name": "a"}, "spec": {"containers": [container]}});
@@ -256,23 +257,23 @@ mod tests {
             "metadata": {"name": "a", "managedFields": [{"manager": "m, \"}"}], "zone": "z"},
             "data": {"metadata": "}", "quo\"te": "x"},
         });
-        let created = codec.make("/k", &object, 7, None);
+        let created = codec.build("/k", &object, 7, None);
         let read = codec.read("/k", &value(&object), 7, None).unwrap();
         let later = at_revision(&read, 10, None);
         for (stored, revision) in [(&created, "7"), (&read, "7"), (&later, "10")] {
-            let mut whole = object.clone();
-            whole["apiVersion"] = json!("v1");
-            whole["kind"] = json!("ConfigMap");
-            whole["metadata"]["resourceVersion"] = json!(revision);
-            assert_eq!(serde_json::from_slice::<Value>(&stored.encode()).unwrap(), whole);
-            assert_eq!(serde_json::from_slice::<Value>(stored.metadata()).unwrap(), whole["metadata"]);
-            whole["metadata"].as_object_mut().unwrap().remove("managedFields");
-            assert_eq!(serde_json::from_slice::<Value>(&stored.encode_unmanaged()).unwrap(), whole);
-            whole.as_object_mut().unwrap().retain(|part, _| !["data", "quo\"te"].contains(&part.as_str()));
-            assert_eq!(serde_json::from_slice::<Value>(&stored.encode_metadata()).unwrap(), whole);
+            let mut expected = object.clone();
+            expected["apiVersion"] = json!("v1");
+            expected["kind"] = json!("ConfigMap");
+            expected["metadata"]["resourceVersion"] = json!(revision);
+            assert_eq!(serde_json::from_slice::<Value>(&stored.encode()).unwrap(), expected);
+            assert_eq!(serde_json::from_slice::<Value>(stored.metadata()).unwrap(), expected["metadata"]);
+            expected["metadata"].as_object_mut().unwrap().remove("managedFields");
+            assert_eq!(serde_json::from_slice::<Value>(&stored.encode_without_managed_fields()).unwrap(), expected);
+            expected.as_object_mut().unwrap().retain(|part, _| !["data", "quo\"te"].contains(&part.as_str()));
+            assert_eq!(serde_json::from_slice::<Value>(&stored.encode_metadata()).unwrap(), expected);
         }
-        let bare = codec.make("/k", &json!({"metadata": {"name": "a"}}), 7, None);
-        assert_eq!(bare.encode(), bare.encode_unmanaged());
+        let bare = codec.build("/k", &json!({"metadata": {"name": "a"}}), 7, None);
+        assert_eq!(bare.encode(), bare.encode_without_managed_fields());
         assert_eq!(bare.encode(), bare.encode_metadata());
     }
 
@@ -287,9 +288,9 @@ mod tests {
                          "managedFields": [{"manager": "m"}]},
             "spec": {"nodeName": "n1", "containers": [{"name": "c"}]}, "status": {"phase": "Running"},
         });
-        let (value, pending_writes) = codec.write("/k", &object, None);
+        let (value, pending) = codec.write("/k", &object, None);
         let read = codec.read("/k", &value, 12, None).unwrap();
-        assert_eq!(format!("{:?}", at_revision(&pending_writes.unwrap(), 12, None)), format!("{read:?}"));
+        assert_eq!(format!("{:?}", at_revision(&pending.unwrap(), 12, None)), format!("{read:?}"));
         assert_eq!((read.field("spec.nodeName"), read.field("status.phase")), ("n1", "Running"));
     }
 
@@ -297,16 +298,16 @@ mod tests {
     fn preserves_raw_member_text() {
         let codec = Codec::new(Registry::builtin().by_resource("apps", "v1", "controllerrevisions").unwrap());
         let object = json!({"metadata": {"name": "a"}, "data": {"a": 1}, "revision": 1});
-        let (value, pending_writes) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
+        let (value, pending) = codec.write("/k", &object, Some(("data", r#"{"a": 1}"#)));
         let read = codec.read("/k", &value, 12, None).unwrap();
-        assert_eq!(at_revision(&pending_writes.unwrap(), 12, None).body, read.body);
+        assert_eq!(at_revision(&pending.unwrap(), 12, None).body, read.body);
         assert!(String::from_utf8_lossy(&read.body).contains(r#""data":{"a": 1}"#), "{read:?}");
         assert_eq!(read.value()["data"], object["data"]);
     }
 
     /// `status.successful` is Kubernetes' selector name for a different Job field.
     #[test]
-    fn a_job_is_selected_by_how_many_pods_succeeded() {
+    fn job_status_successful_selects_succeeded() {
         let kind = Registry::builtin().by_resource("batch", "v1", "jobs").unwrap();
         let job = json!({"metadata": {"name": "a"}, "status": {"succeeded": 3}});
         let read = Codec::new(kind).read("/k", &value(&job), 1, None).unwrap();
@@ -318,19 +319,19 @@ mod tests {
     fn selectable_fields_match_the_parsed_object() {
         let kinds = Registry::builtin().iter().filter(|kind| !kind.hooks.selectable_field_names().is_empty());
         // A field of the wrong type counts as absent.
-        for (kind, set) in kinds.flat_map(|kind| [json!("x"), json!(7), json!(true)].map(|set| (kind, set))) {
+        for (kind, sample) in kinds.flat_map(|kind| [json!("x"), json!(7), json!(true)].map(|sample| (kind, sample))) {
             let mut object = json!({"metadata": {"name": "a"}});
             for path in kind.hooks.selectable_field_paths() {
                 let at = path.split('.').fold(&mut object, |value, key| &mut value[key]);
-                *at = set.clone();
+                *at = sample.clone();
             }
             let stored = Codec::new(kind.clone()).read("/k", &value(&object), 1, None).unwrap();
-            let reported: Vec<(String, String)> =
+            let actual: Vec<(String, String)> =
                 stored.fields.iter().map(|(k, v)| (k.to_owned(), v.to_owned())).collect();
             let names = kind.hooks.selectable_field_names().into_iter();
-            let whole: Vec<_> =
+            let expected: Vec<_> =
                 names.map(|name| (name.to_owned(), kind.hooks.selectable_field(&object, name))).collect();
-            assert_eq!(reported, whole, "{} with {set}", kind.plural);
+            assert_eq!(actual, expected, "{} with {sample}", kind.plural);
         }
     }
 }

@@ -26,7 +26,7 @@ pub(crate) async fn run(client: Client, interval: Duration) {
     }
     let (mut version, mut revision) = (0, 0);
     loop {
-        match round(&client, version, revision).await {
+        match compact_once(&client, version, revision).await {
             Ok((next_version, next_revision)) => (version, revision) = (next_version, next_revision),
             Err(error) => tracing::warn!(%error, "compaction failed; retrying at the next interval"),
         }
@@ -35,14 +35,14 @@ pub(crate) async fn run(client: Client, interval: Duration) {
 }
 
 /// Returns the last compacted revision, as recorded in the key.
-pub(crate) async fn compacted(client: &Client, deadline: Instant) -> Result<i64, Error> {
+pub(crate) async fn compacted_revision(client: &Client, deadline: Instant) -> Result<i64, Error> {
     let (kv, _) = client.get(KEY, deadline).await?;
     Ok(kv.and_then(|kv| std::str::from_utf8(&kv.value).ok()?.parse().ok()).unwrap_or(0))
 }
 
 /// Runs one round: increments the key's version from `version`, and compacts to `revision` unless another server
 /// already has. Returns the version and the store's revision for the next round.
-async fn round(client: &Client, version: i64, revision: i64) -> Result<(i64, i64), Error> {
+async fn compact_once(client: &Client, version: i64, revision: i64) -> Result<(i64, i64), Error> {
     let request = TxnRequest {
         compare: vec![Compare {
             result: CompareResult::Equal.into(),
@@ -65,25 +65,25 @@ async fn round(client: &Client, version: i64, revision: i64) -> Result<(i64, i64
             })),
         }],
     };
-    let reply = client
+    let txn_response = client
         .call(Instant::now() + TIMEOUT, |mut member| {
             let request = request.clone();
             async move { member.kv.txn(request).await }
         })
         .await?
         .response;
-    let now = reply.header.as_ref().map_or(0, |header| header.revision);
-    if !reply.succeeded {
-        let seen = reply.responses.first().and_then(|response| match &response.response {
+    let store_revision = txn_response.header.as_ref().map_or(0, |header| header.revision);
+    if !txn_response.succeeded {
+        let seen = txn_response.responses.first().and_then(|response| match &response.response {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first().map(|kv| kv.version),
             _ => None,
         });
-        return Ok((seen.unwrap_or(0), now));
+        return Ok((seen.unwrap_or(0), store_revision));
     }
     if revision > 0 {
         let request = CompactionRequest { revision, ..CompactionRequest::default() };
         client.call(Instant::now() + TIMEOUT, |mut member| async move { member.kv.compact(request).await }).await?;
         tracing::info!(revision, "compacted");
     }
-    Ok((version + 1, now))
+    Ok((version + 1, store_revision))
 }

@@ -1,6 +1,7 @@
 //! Feeds the watch cache from the store's Watch: a list, and then every revision in order.
 //!
-//! It watches all keys, including foreign ones, so that a reader who waits for a revision always sees it pass.
+//! It watches all keys, including those outside the API server's prefix, so that a reader who waits for a revision
+//! always sees it pass.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,7 +19,7 @@ use crate::error::Error;
 
 /// How many revisions before the latest the initial list is taken, so that watchers can resume after this server
 /// restarts.
-const LOOK_BACK: i64 = 4000;
+const LOOKBACK_REVISIONS: i64 = 4000;
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A message that feeds the cache.
@@ -90,8 +91,8 @@ pub(crate) async fn run(client: Client, root: String, feed: mpsc::Sender<Feed>) 
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to watch the store; retrying");
-                client.give_up();
-                sleep(backoff.wait()).await;
+                client.fail_over();
+                sleep(backoff.next_delay()).await;
             }
         }
     }
@@ -103,7 +104,7 @@ pub(super) fn backoff() -> Backoff {
 }
 
 /// A list that was sent to the cache.
-pub(super) struct Listed {
+pub(super) struct ListRevisions {
     /// The revision of the list.
     pub(super) revision: i64,
     /// The newest revision when it was read.
@@ -112,13 +113,13 @@ pub(super) struct Listed {
 
 /// Sends the cache a full list from a slightly earlier revision, so that the changes since then can be replayed to
 /// watchers.
-pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>) -> Result<Listed, Error> {
-    let compacted = compactor::compacted(client, Instant::now() + TIMEOUT).await?;
+pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>) -> Result<ListRevisions, Error> {
+    let compacted = compactor::compacted_revision(client, Instant::now() + TIMEOUT).await?;
     let (_, target) = client.get(compactor::KEY, Instant::now() + TIMEOUT).await?;
-    let begin = (target - LOOK_BACK).max(compacted).max(1);
+    let start_revision = (target - LOOKBACK_REVISIONS).max(compacted).max(1);
     let prefix = format!("{root}/");
     let mut items = Vec::new();
-    let revision = match client.scan(&prefix, begin, TIMEOUT, |page| items.extend(page)).await {
+    let revision = match client.scan(&prefix, start_revision, TIMEOUT, |page| items.extend(page)).await {
         Err(Error::Compacted) => {
             items.clear();
             client.scan(&prefix, 0, TIMEOUT, |page| items.extend(page)).await?
@@ -127,7 +128,7 @@ pub(super) async fn list(client: &Client, root: &str, feed: &mpsc::Sender<Feed>)
     };
     let target = target.max(revision);
     feed.send(Feed::Reset { items, revision, target }).await.map_err(|_| stopped())?;
-    Ok(Listed { revision, target })
+    Ok(ListRevisions { revision, target })
 }
 
 /// The versions of a key that an event carries.
@@ -164,9 +165,9 @@ pub(super) async fn watch(
     let mut responses = match opened {
         Ok(Ok(responses)) => responses.into_inner(),
         Ok(Err(status)) => return Err(Error::Watch(Box::new(status))),
-        Err(_) => return Err(Error::StoreTimeout("no watch".to_owned())),
+        Err(_) => return Err(Error::StoreTimeout("timed out opening a watch".to_owned())),
     };
-    let mut pending = Pending::default();
+    let mut pending = PendingEvents::default();
     loop {
         let response = tokio::select! {
             response = responses.message() => response,
@@ -180,7 +181,7 @@ pub(super) async fn watch(
                 if response.canceled {
                     return Err(Error::WatchCancelled(response.cancel_reason));
                 }
-                deliver(pending.take(response), last, feed).await?;
+                deliver(pending.push(response), last, feed).await?;
                 if *last >= until {
                     return Ok(());
                 }
@@ -193,13 +194,13 @@ pub(super) async fn watch(
 
 /// Sends these messages to the cache. `last` advances only past delivered ones, so a cancelled caller resumes exactly
 /// there.
-async fn deliver(steps: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) -> Result<(), Error> {
-    for step in steps {
-        let reached = match &step {
+async fn deliver(messages: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) -> Result<(), Error> {
+    for message in messages {
+        let reached = match &message {
             Feed::Revision { revision, .. } | Feed::Progress(revision) => *revision,
             Feed::Reset { .. } => *last,
         };
-        feed.send(step).await.map_err(|_| stopped())?;
+        feed.send(message).await.map_err(|_| stopped())?;
         *last = reached;
     }
     Ok(())
@@ -207,12 +208,12 @@ async fn deliver(steps: Vec<Feed>, last: &mut i64, feed: &mpsc::Sender<Feed>) ->
 
 /// Events that wait for the rest of their revision: a response may come in fragments.
 #[derive(Default)]
-struct Pending(BTreeMap<i64, Vec<Event>>);
+struct PendingEvents(BTreeMap<i64, Vec<Event>>);
 
-impl Pending {
-    fn take(&mut self, response: WatchResponse) -> Vec<Feed> {
+impl PendingEvents {
+    fn push(&mut self, response: WatchResponse) -> Vec<Feed> {
         let (fragment, head) = (response.fragment, response.header.as_ref().map_or(0, |header| header.revision));
-        let progress = response.events.is_empty() && !response.created && !fragment && self.0.is_empty();
+        let is_progress = response.events.is_empty() && !response.created && !fragment && self.0.is_empty();
         for event in response.events {
             let revision = event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
             self.0.entry(revision).or_default().push(event);
@@ -220,7 +221,7 @@ impl Pending {
         if fragment {
             return Vec::new();
         }
-        if progress {
+        if is_progress {
             return vec![Feed::Progress(head)];
         }
         std::mem::take(&mut self.0).into_iter().map(|(revision, events)| Feed::Revision { revision, events }).collect()
@@ -244,15 +245,15 @@ mod tests {
 
     #[tokio::test]
     async fn undelivered_revisions_do_not_advance_the_feed() {
-        let (feed, mut fed) = mpsc::channel(1);
-        let step = |revision| Feed::Revision { revision, events: Vec::new() };
+        let (feed, mut received) = mpsc::channel(1);
+        let message = |revision| Feed::Revision { revision, events: Vec::new() };
         let mut last = 4;
         // The channel holds one message, so the second send blocks and is cancelled.
-        let dropped = deliver(vec![step(5), step(6), Feed::Progress(7)], &mut last, &feed).now_or_never();
+        let dropped = deliver(vec![message(5), message(6), Feed::Progress(7)], &mut last, &feed).now_or_never();
         assert!(dropped.is_none());
         assert_eq!(last, 5);
-        assert!(matches!(fed.recv().await, Some(Feed::Revision { revision: 5, .. })));
-        deliver(vec![step(last + 1)], &mut last, &feed).await.unwrap();
-        assert!(matches!(fed.recv().await, Some(Feed::Revision { revision: 6, .. })));
+        assert!(matches!(received.recv().await, Some(Feed::Revision { revision: 5, .. })));
+        deliver(vec![message(last + 1)], &mut last, &feed).await.unwrap();
+        assert!(matches!(received.recv().await, Some(Feed::Revision { revision: 6, .. })));
     }
 }

@@ -1,7 +1,7 @@
 //! Feeds the watch cache from the bus, and fills gaps from the store.
 //!
-//! The bus is unreliable; [`Sequence`] detects lost, late, duplicated and stale messages. While the leader's heartbeats are
-//! missing, the feed falls back to the store's Watch.
+//! The bus is unreliable; [`Sequence`] detects lost, late, duplicated and stale messages. While the leader's heartbeats
+//! are missing, the feed falls back to the store's Watch.
 
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -27,11 +27,11 @@ pub(crate) struct Follower {
 }
 
 /// Why following stopped.
-enum End {
+enum StopReason {
     /// The store compacted revisions that were not seen yet, or was restored, so everything must be relisted.
     Relist,
     /// The store is a stock etcd, which publishes nothing.
-    Foreign,
+    StockEtcd,
 }
 
 // === impl Follower ===
@@ -42,23 +42,23 @@ impl Follower {
         let mut backoff = follow::backoff();
         loop {
             match self.follow().await {
-                Ok(End::Relist) => backoff.reset(),
-                Ok(End::Foreign) => return follow::run(self.client, self.root, self.feed).await,
+                Ok(StopReason::Relist) => backoff.reset(),
+                Ok(StopReason::StockEtcd) => return follow::run(self.client, self.root, self.feed).await,
                 Err(Error::Stopped(_)) => return,
                 Err(Error::Compacted) => {
                     tracing::warn!("unseen revisions were compacted; relisting");
                 }
                 Err(error) => {
                     tracing::warn!(%error, "failed to watch the store; retrying");
-                    self.client.give_up();
-                    sleep(backoff.wait()).await;
+                    self.client.fail_over();
+                    sleep(backoff.next_delay()).await;
                 }
             }
         }
     }
 
-    async fn follow(&mut self) -> Result<End, Error> {
-        let Some(store) = self.query_store().await? else { return Ok(End::Foreign) };
+    async fn follow(&mut self) -> Result<StopReason, Error> {
+        let Some(store) = self.query_store().await? else { return Ok(StopReason::StockEtcd) };
         let mut hints = self.bus.subscribe(store.cluster_id).await?;
         let listed = follow::list(&self.client, &self.root, &self.feed).await?;
         let mut sequence = Sequence::new(store.cluster_id, store.incarnation, listed.revision, Instant::now());
@@ -70,8 +70,8 @@ impl Follower {
                 () = sleep_until(due.unwrap_or_else(|| Instant::now() + TIMEOUT)) => {
                     match sequence.due(Instant::now()) {
                         Some(Missing::Gap { to, .. }) => self.catch_up(&mut sequence, to).await?,
-                        Some(Missing::Silent) => if let Some(end) = self.watch_store(&mut sequence, &mut hints).await? {
-                            return Ok(end);
+                        Some(Missing::Silent) => if let Some(reason) = self.watch_store(&mut sequence, &mut hints).await? {
+                            return Ok(reason);
                         },
                         None => {}
                     }
@@ -86,7 +86,7 @@ impl Follower {
                 () = self.feed.closed() => return Err(stopped()),
             };
             if self.handle_hint(&mut sequence, hint).await? {
-                return Ok(End::Relist);
+                return Ok(StopReason::Relist);
             }
         }
     }
@@ -97,7 +97,7 @@ impl Follower {
             Hint::Interrupted => return Ok(false),
             Hint::Head(head) => {
                 return match sequence.head(&head, Instant::now()) {
-                    Verdict::OtherIncarnation => self.restored(sequence).await,
+                    Verdict::OtherIncarnation => self.was_restored(sequence).await,
                     _ => Ok(false),
                 };
             }
@@ -106,15 +106,15 @@ impl Follower {
         loop {
             match sequence.message(&Position::from(&message), Instant::now()) {
                 Verdict::Deliver => {
-                    let step = Feed::Revision { revision: message.revision, events: message.events };
-                    self.feed.send(step).await.map_err(|_| stopped())?;
+                    let update = Feed::Revision { revision: message.revision, events: message.events };
+                    self.feed.send(update).await.map_err(|_| stopped())?;
                     return Ok(false);
                 }
                 Verdict::Gap { to, .. } => {
                     metrics::counter!("apiserver_bus_gaps_total").increment(1);
                     self.catch_up(sequence, to).await?;
                 }
-                Verdict::OtherIncarnation => return self.restored(sequence).await,
+                Verdict::OtherIncarnation => return self.was_restored(sequence).await,
                 Verdict::Known | Verdict::StaleTerm | Verdict::OtherCluster => return Ok(false),
             }
         }
@@ -130,8 +130,8 @@ impl Follower {
                 Err(error @ (Error::Compacted | Error::Stopped(_))) => return Err(error),
                 Err(error) => {
                     tracing::debug!(%error, "failed to read missed revisions from the store");
-                    self.client.give_up();
-                    sleep(backoff.wait()).await;
+                    self.client.fail_over();
+                    sleep(backoff.next_delay()).await;
                 }
             }
             sequence.advance(last);
@@ -140,23 +140,23 @@ impl Follower {
     }
 
     /// Follows the store's Watch until head hints from the leader resume.
-    async fn watch_store(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<End>, Error> {
+    async fn watch_store(&self, sequence: &mut Sequence, hints: &mut Subscriber) -> Result<Option<StopReason>, Error> {
         tracing::debug!("no heartbeat on the bus; watching the store directly");
         let mut last = sequence.revision();
         let mut backoff = follow::backoff();
         loop {
             // A dropped watch has counted only the revisions it delivered.
-            let broken = {
-                let watching = follow::watch(&self.client, &mut last, i64::MAX, follow::Versions::New, &self.feed);
-                tokio::pin!(watching);
+            let failure = {
+                let store_watch = follow::watch(&self.client, &mut last, i64::MAX, follow::Versions::New, &self.feed);
+                tokio::pin!(store_watch);
                 loop {
                     tokio::select! {
-                        ended = &mut watching => break ended.err(),
+                        result = &mut store_watch => break result.err(),
                         hint = hints.next() => match hint {
                             Hint::Head(head) => {
-                                let other = sequence.head(&head, Instant::now()) == Verdict::OtherIncarnation;
-                                if other && self.restored(sequence).await? {
-                                    return Ok(Some(End::Relist));
+                                let is_other_incarnation = sequence.head(&head, Instant::now()) == Verdict::OtherIncarnation;
+                                if is_other_incarnation && self.was_restored(sequence).await? {
+                                    return Ok(Some(StopReason::Relist));
                                 }
                             }
                             Hint::Revision { .. } | Hint::Interrupted => {}
@@ -168,19 +168,19 @@ impl Follower {
                 }
             };
             sequence.advance(last);
-            match broken {
+            match failure {
                 None => return Ok(None),
                 Some(error @ (Error::Compacted | Error::Stopped(_))) => return Err(error),
                 Some(error) => {
                     tracing::debug!(%error, "the store watch failed");
-                    self.client.give_up();
-                    sleep(backoff.wait()).await;
+                    self.client.fail_over();
+                    sleep(backoff.next_delay()).await;
                 }
             }
         }
     }
 
-    async fn restored(&self, sequence: &Sequence) -> Result<bool, Error> {
+    async fn was_restored(&self, sequence: &Sequence) -> Result<bool, Error> {
         Ok(self.query_store().await?.is_none_or(|store| store.incarnation != sequence.incarnation()))
     }
 

@@ -16,46 +16,46 @@ const MAX_VALUES_PER_LEASE: u32 = 1000;
 pub(crate) struct Leases {
     ttl: Duration,
     /// The maximum time for which a lease is reused.
-    shared: Duration,
-    current: Mutex<Current>,
+    reuse_period: Duration,
+    current: Mutex<CurrentLease>,
 }
 
 #[derive(Default)]
-struct Current {
+struct CurrentLease {
     id: i64,
-    used: u32,
-    until: Option<Instant>,
+    values: u32,
+    reuse_until: Option<Instant>,
 }
 
 // === impl Leases ===
 
 impl Leases {
-    /// Provides leases that live at least `ttl`. A lease is reused for `shared`, but for at most a twentieth of its
-    /// TTL.
-    pub(crate) fn new(ttl: Duration, shared: Duration) -> Self {
-        Self { ttl, shared: shared.min(ttl / 20), current: Mutex::default() }
+    /// Provides leases that live at least `ttl`. A lease is reused for `reuse_period`, but for at most a twentieth of
+    /// its TTL.
+    pub(crate) fn new(ttl: Duration, reuse_period: Duration) -> Self {
+        Self { ttl, reuse_period: reuse_period.min(ttl / 20), current: Mutex::default() }
     }
 
     /// Locks the current lease. The lock holder may be requesting a new one from the store, so callers wait only until
     /// their own deadline.
-    async fn hold(&self, deadline: Instant) -> Result<MutexGuard<'_, Current>, Error> {
-        let held = timeout_at(deadline, self.current.lock()).await;
-        held.map_err(|_| Error::StoreTimeout("timed out waiting for a store lease".to_owned()))
+    async fn lock(&self, deadline: Instant) -> Result<MutexGuard<'_, CurrentLease>, Error> {
+        let guard = timeout_at(deadline, self.current.lock()).await;
+        guard.map_err(|_| Error::StoreTimeout("timed out waiting for a store lease".to_owned()))
     }
 
     /// Returns a lease for one more value.
-    pub(crate) async fn take(&self, client: &Client, deadline: Instant) -> Result<i64, Error> {
-        let mut current = self.hold(deadline).await?;
+    pub(crate) async fn acquire(&self, client: &Client, deadline: Instant) -> Result<i64, Error> {
+        let mut current = self.lock(deadline).await?;
         let now = Instant::now();
-        if current.used < MAX_VALUES_PER_LEASE && current.until.is_some_and(|until| now < until) {
-            current.used += 1;
+        if current.values < MAX_VALUES_PER_LEASE && current.reuse_until.is_some_and(|reuse_until| now < reuse_until) {
+            current.values += 1;
             return Ok(current.id);
         }
         // Extend the TTL by the reuse period.
-        let request = LeaseGrantRequest { ttl: (self.ttl + self.shared).as_secs().max(1) as i64, id: 0 };
+        let request = LeaseGrantRequest { ttl: (self.ttl + self.reuse_period).as_secs().max(1) as i64, id: 0 };
         let granted =
             client.call(deadline, |mut member| async move { member.lease.lease_grant(request).await }).await?.response;
-        *current = Current { id: granted.id, used: 1, until: Some(now + self.shared) };
+        *current = CurrentLease { id: granted.id, values: 1, reuse_until: Some(now + self.reuse_period) };
         Ok(granted.id)
     }
 }
@@ -67,18 +67,19 @@ mod tests {
     /// Like upstream's `getReuseDurationSecondsLocked`.
     #[test]
     fn lease_is_reused_for_part_of_its_ttl() {
-        let shared = |ttl, max| Leases::new(Duration::from_secs(ttl), Duration::from_secs(max)).shared.as_secs();
-        assert_eq!((shared(3600, 60), shared(600, 60), shared(3600, 10)), (60, 30, 10));
+        let reuse_period =
+            |ttl, max| Leases::new(Duration::from_secs(ttl), Duration::from_secs(max)).reuse_period.as_secs();
+        assert_eq!((reuse_period(3600, 60), reuse_period(600, 60), reuse_period(3600, 10)), (60, 30, 10));
     }
 
     #[tokio::test]
     async fn waiting_for_a_slow_grant_honors_the_deadline() {
         let leases = Leases::new(Duration::from_secs(3600), Duration::from_secs(60));
-        let slow = leases.hold(Instant::now()).await.unwrap();
-        let waiting = leases.hold(Instant::now() + Duration::from_millis(20));
+        let slow = leases.lock(Instant::now()).await.unwrap();
+        let waiting = leases.lock(Instant::now() + Duration::from_millis(20));
         let waited = tokio::time::timeout(Duration::from_secs(20), waiting).await.unwrap();
         assert!(matches!(waited, Err(Error::StoreTimeout(_))));
         drop(slow);
-        drop(leases.hold(Instant::now()).await.unwrap());
+        drop(leases.lock(Instant::now()).await.unwrap());
     }
 }

@@ -1,7 +1,7 @@
 //! The store's client: etcd v3 over gRPC with mutual TLS, for Trireme's store or etcd.
 //!
-//! Every write is a [`txn`] that is conditional on the versions it was computed from and, for a fenced writer, on its shard
-//! lease. A retried transaction is applied at most once. [`follow`] and [`hints`] feed the watch cache.
+//! Every write is a [`txn`] that is conditional on the versions it was computed from and, for a fenced writer, on its
+//! shard lease. A retried transaction is applied at most once. [`follow`] and [`hints`] feed the watch cache.
 
 pub(crate) mod author;
 pub(crate) mod causes;
@@ -15,9 +15,9 @@ pub(crate) mod hints;
 pub(crate) mod keys;
 pub(crate) mod kms;
 pub(crate) mod leases;
-mod parts;
-mod printed;
+mod raw_object;
 pub(crate) mod read_index;
+mod serialized;
 pub(crate) mod txn;
 
 pub(crate) use client::Client;

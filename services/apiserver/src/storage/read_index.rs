@@ -1,7 +1,7 @@
 //! Fetches the revision that a linearizable read must observe.
 //!
-//! One actor has one request in flight at a time. A reader joins the next request and never the current one, whose result
-//! might predate the read.
+//! One actor has one request in flight at a time. A reader joins the next request and never the current one, whose
+//! result might predate the read.
 
 use bytes::Bytes;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -22,7 +22,7 @@ type Reply = oneshot::Sender<Result<i64, String>>;
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
     requests: mpsc::Sender<(Instant, Reply)>,
-    newest: watch::Receiver<i64>,
+    latest: watch::Receiver<i64>,
 }
 
 // === impl ReadIndex ===
@@ -30,14 +30,14 @@ pub(crate) struct ReadIndex {
 impl ReadIndex {
     /// Returns the handle and the actor's loop, which the caller must run.
     pub(crate) fn new(client: Client) -> (Self, impl Future<Output = ()> + Send) {
-        let (requests, inbox) = mpsc::channel(MAX_WAITING);
-        let (published, newest) = watch::channel(0);
-        (Self { requests, newest }, run(client, inbox, published))
+        let (requests, receiver) = mpsc::channel(MAX_WAITING);
+        let (latest_tx, latest) = watch::channel(0);
+        (Self { requests, latest }, run(client, receiver, latest_tx))
     }
 
     /// The latest revision returned to a reader.
-    pub(crate) fn newest(&self) -> watch::Receiver<i64> {
-        self.newest.clone()
+    pub(crate) fn latest(&self) -> watch::Receiver<i64> {
+        self.latest.clone()
     }
 
     /// Returns the store's revision at some point after this call.
@@ -53,19 +53,19 @@ impl ReadIndex {
     }
 }
 
-async fn run(client: Client, mut inbox: mpsc::Receiver<(Instant, Reply)>, published: watch::Sender<i64>) {
+async fn run(client: Client, mut receiver: mpsc::Receiver<(Instant, Reply)>, latest_tx: watch::Sender<i64>) {
     let mut waiting = Vec::new();
     // A stock etcd has no such service; a linearizable Range returns the same information.
     let mut is_trireme = true;
-    while inbox.recv_many(&mut waiting, MAX_WAITING).await > 0 {
+    while receiver.recv_many(&mut waiting, MAX_WAITING).await > 0 {
         // Use the latest deadline. Each reader still times out at its own.
         let Some(deadline) = waiting.iter().map(|(deadline, _)| *deadline).max() else { continue };
         let response = fetch(&client, &mut is_trireme, deadline).await.map_err(|error| error.to_string());
         if let Ok(revision) = &response {
-            published.send_if_modified(|newest| {
-                let newer = *revision > *newest;
-                *newest = (*newest).max(*revision);
-                newer
+            latest_tx.send_if_modified(|latest| {
+                let is_newer = *revision > *latest;
+                *latest = (*latest).max(*revision);
+                is_newer
             });
         }
         for (_, reply) in waiting.drain(..) {
@@ -76,22 +76,22 @@ async fn run(client: Client, mut inbox: mpsc::Receiver<(Instant, Reply)>, publis
 
 async fn fetch(client: &Client, is_trireme: &mut bool, deadline: Instant) -> Result<i64, Error> {
     if *is_trireme {
-        let foreign = std::sync::atomic::AtomicBool::new(false);
+        let unimplemented = std::sync::atomic::AtomicBool::new(false);
         let result = client
             .call(deadline, |mut member| {
-                let foreign = &foreign;
+                let unimplemented = &unimplemented;
                 async move {
                     let response = member.store.read_index(ReadIndexRequest {}).await;
                     if response.as_ref().is_err_and(|status| status.code() == Code::Unimplemented) {
-                        foreign.store(true, std::sync::atomic::Ordering::Relaxed);
+                        unimplemented.store(true, std::sync::atomic::Ordering::Relaxed);
                     }
                     response
                 }
             })
             .await;
         match result {
-            Err(_) if foreign.into_inner() => *is_trireme = false,
-            other => return other.map(|responded| responded.response.revision),
+            Err(_) if unimplemented.into_inner() => *is_trireme = false,
+            other => return other.map(|result| result.response.revision),
         }
     }
     let key = Bytes::from_static(super::compactor::KEY.as_bytes());

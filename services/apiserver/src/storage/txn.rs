@@ -48,7 +48,7 @@ pub(crate) enum Outcome {
     /// Written, at this revision.
     Written(i64),
     /// A comparison failed. Holds the index of the first such change, and its key's current value.
-    Moved {
+    Conflict {
         /// The index of the change.
         index: usize,
         /// The key's current value.
@@ -65,7 +65,7 @@ pub(crate) enum Outcome {
 
 impl Transaction {
     /// A transaction of one change.
-    pub(crate) fn of(change: Change) -> Self {
+    pub(crate) fn new(change: Change) -> Self {
         let time = i64::try_from(jiff::Timestamp::now().as_nanosecond()).unwrap_or(i64::MAX);
         Self { changes: vec![change], time, ..Self::default() }
     }
@@ -74,13 +74,13 @@ impl Transaction {
     /// version in place, the write counts as successful.
     pub(crate) async fn run(&self, client: &Client, deadline: Instant) -> Result<Outcome, Error> {
         let request = self.request();
-        let responded = client
+        let result = client
             .call(deadline, |mut member| {
                 let request = request.clone();
                 async move { member.kv.txn(request).await }
             })
             .await?;
-        let reply = responded.response;
+        let reply = result.response;
         let revision = reply.header.as_ref().map_or(0, |header| header.revision);
         if reply.succeeded {
             return Ok(Outcome::Written(revision));
@@ -91,16 +91,16 @@ impl Transaction {
         });
         let compared = self.compared().count();
         let current: Vec<Option<KeyValue>> = found.by_ref().take(compared).collect();
-        if responded.repeated {
-            if let Some(revision) = self.already_done(&current, revision) {
+        if result.retried {
+            if let Some(revision) = self.find_lost_write(&current, revision) {
                 return Ok(Outcome::Written(revision));
             }
             let read = |key, revision| read_at(client, key, revision, deadline);
-            if let Some(revision) = self.updated_before(&current, read).await? {
+            if let Some(revision) = self.find_lost_update(&current, read).await? {
                 return Ok(Outcome::Written(revision));
             }
-            if let Some(found) = self.created_before(&current) {
-                return Ok(Outcome::Moved { index: 0, current: Some(Box::new(found)) });
+            if let Some(found) = self.find_lost_create(&current) {
+                return Ok(Outcome::Conflict { index: 0, current: Some(Box::new(found)) });
             }
         }
         if let Some(fence) = &self.fence {
@@ -111,12 +111,12 @@ impl Transaction {
         }
         for ((index, change), current) in self.compared().zip(current) {
             if change.expected != Some(current.as_ref().map_or(0, |kv| kv.mod_revision)) {
-                return Ok(Outcome::Moved { index, current: current.map(Box::new) });
+                return Ok(Outcome::Conflict { index, current: current.map(Box::new) });
             }
         }
         // The comparisons hold now but failed a moment ago. That would mean a version was restored, which etcd cannot
         // do.
-        Err(Error::Unexplained)
+        Err(Error::UnexplainedTxnFailure)
     }
 
     fn compared(&self) -> impl Iterator<Item = (usize, &Change)> {
@@ -125,14 +125,14 @@ impl Transaction {
 
     /// Returns the revision of this transaction's create or delete, if the compared keys already have the intended
     /// state. A created object has a uid that this server generated, so it cannot be another writer's.
-    fn already_done(&self, current: &[Option<KeyValue>], now: i64) -> Option<i64> {
+    fn find_lost_write(&self, current: &[Option<KeyValue>], store_revision: i64) -> Option<i64> {
         let mut revision = None;
         for ((_, change), current) in self.compared().zip(current) {
             match (&change.value, current) {
-                (Some(wanted), Some(kv)) if change.expected == Some(0) && *wanted == kv.value => {
+                (Some(intended), Some(kv)) if change.expected == Some(0) && *intended == kv.value => {
                     revision = Some(kv.mod_revision);
                 }
-                (None, None) if change.expected != Some(0) => revision = revision.or(Some(now)),
+                (None, None) if change.expected != Some(0) => revision = revision.or(Some(store_revision)),
                 _ => return None,
             }
         }
@@ -144,7 +144,7 @@ impl Transaction {
     ///
     /// The value does not identify the writer: two writers that increment the same version write the same value, and
     /// only one may win. The cause does. A stock etcd stores no causes, so there the outcome stays unknown.
-    async fn updated_before<F>(
+    async fn find_lost_update<F>(
         &self,
         current: &[Option<KeyValue>],
         read_at: impl Fn(Bytes, i64) -> F,
@@ -152,20 +152,20 @@ impl Transaction {
     where
         F: Future<Output = Result<Option<KeyValue>, Error>>,
     {
-        let Some(change @ Change { expected: Some(expected @ 1..), value: Some(wanted), .. }) = self.changes.first()
+        let Some(change @ Change { expected: Some(expected @ 1..), value: Some(intended), .. }) = self.changes.first()
         else {
             return Ok(None);
         };
-        let (mut version, mut following) = (current.first().cloned().flatten(), None);
+        let (mut version, mut successor) = (current.first().cloned().flatten(), None);
         while let Some(later) = version.filter(|kv| kv.mod_revision > *expected) {
             version = read_at(later.key.clone(), later.mod_revision - 1).await?;
-            following = Some(later);
+            successor = Some(later);
         }
-        let Some(alike) = following.filter(|kv| kv.value == *wanted) else { return Ok(None) };
-        let cause = alike
+        let Some(same_value) = successor.filter(|kv| kv.value == *intended) else { return Ok(None) };
+        let cause = same_value
             .cause
             .ok_or_else(|| Error::StoreTimeout("cannot determine whether the write was applied".to_owned()))?;
-        Ok((cause == self.cause(change)).then_some(alike.mod_revision))
+        Ok((cause == self.cause(change)).then_some(same_value.mod_revision))
     }
 
     fn cause(&self, change: &Change) -> store::Cause {
@@ -174,7 +174,7 @@ impl Transaction {
 
     /// Returns the existing version of the object that the first change creates. The caller can tell whether it created
     /// that object; if so, the shard lease was valid at the time, whatever has happened to it since.
-    fn created_before(&self, current: &[Option<KeyValue>]) -> Option<KeyValue> {
+    fn find_lost_create(&self, current: &[Option<KeyValue>]) -> Option<KeyValue> {
         let first = self.changes.first().filter(|change| change.expected == Some(0) && change.value.is_some());
         first.and_then(|_| current.first().cloned().flatten())
     }
@@ -182,12 +182,12 @@ impl Transaction {
     fn request(&self) -> TxnRequest {
         let mut request = TxnRequest::default();
         for (_, change) in self.compared() {
-            request.compare.push(mod_is(&change.key, change.expected.unwrap_or_default()));
-            request.failure.push(read(&change.key));
+            request.compare.push(mod_revision_equals(&change.key, change.expected.unwrap_or_default()));
+            request.failure.push(range_op(&change.key));
         }
         if let Some(fence) = &self.fence {
-            request.compare.push(mod_is(&self.fence_key, fence.epoch));
-            request.failure.push(read(&self.fence_key));
+            request.compare.push(mod_revision_equals(&self.fence_key, fence.epoch));
+            request.failure.push(range_op(&self.fence_key));
         }
         for change in &self.changes {
             let key = Bytes::copy_from_slice(change.key.as_bytes());
@@ -208,7 +208,7 @@ impl Transaction {
     }
 }
 
-fn mod_is(key: &str, revision: i64) -> Compare {
+fn mod_revision_equals(key: &str, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal.into(),
         target: CompareTarget::Mod.into(),
@@ -218,7 +218,7 @@ fn mod_is(key: &str, revision: i64) -> Compare {
     }
 }
 
-fn read(key: &str) -> RequestOp {
+fn range_op(key: &str) -> RequestOp {
     let range = RangeRequest { key: Bytes::copy_from_slice(key.as_bytes()), ..RangeRequest::default() };
     RequestOp { request: Some(Op::RequestRange(range)) }
 }
@@ -230,7 +230,7 @@ async fn read_at(client: &Client, key: Bytes, revision: i64, deadline: Instant) 
         async move { member.kv.range(request).await }
     });
     match result.await {
-        Ok(mut responded) => Ok(responded.response.kvs.pop()),
+        Ok(mut result) => Ok(result.response.kvs.pop()),
         Err(Error::Compacted) => Err(Error::StoreTimeout(
             "cannot determine whether the write was applied: its revision was compacted".to_owned(),
         )),
@@ -259,23 +259,23 @@ mod tests {
 
     #[test]
     fn recognizes_a_write_whose_response_was_lost() {
-        assert_eq!(Transaction::of(change(0, Some("x"))).already_done(&[kv("x", 7)], 9), Some(7));
-        assert_eq!(Transaction::of(change(0, Some("x"))).already_done(&[kv("y", 7)], 9), None);
-        assert_eq!(Transaction::of(change(5, Some("x"))).already_done(&[kv("x", 7)], 9), None);
-        assert_eq!(Transaction::of(change(5, None)).already_done(&[None], 9), Some(9));
+        assert_eq!(Transaction::new(change(0, Some("x"))).find_lost_write(&[kv("x", 7)], 9), Some(7));
+        assert_eq!(Transaction::new(change(0, Some("x"))).find_lost_write(&[kv("y", 7)], 9), None);
+        assert_eq!(Transaction::new(change(5, Some("x"))).find_lost_write(&[kv("x", 7)], 9), None);
+        assert_eq!(Transaction::new(change(5, None)).find_lost_write(&[None], 9), Some(9));
     }
 
     #[test]
     fn inspects_a_lost_create_that_others_changed() {
-        assert_eq!(Transaction::of(change(0, Some("x"))).created_before(&[kv("y", 7)]), kv("y", 7));
-        assert_eq!(Transaction::of(change(0, Some("x"))).created_before(&[None]), None);
-        assert_eq!(Transaction::of(change(5, Some("x"))).created_before(&[kv("y", 7)]), None);
+        assert_eq!(Transaction::new(change(0, Some("x"))).find_lost_create(&[kv("y", 7)]), kv("y", 7));
+        assert_eq!(Transaction::new(change(0, Some("x"))).find_lost_create(&[None]), None);
+        assert_eq!(Transaction::new(change(5, Some("x"))).find_lost_create(&[kv("y", 7)]), None);
     }
 
     #[test]
-    fn a_fence_is_one_more_comparison() {
+    fn fence_adds_a_comparison() {
         let fence = Fence { epoch: 12, claim: "c".to_owned(), ..Fence::default() };
-        let mut txn = Transaction::of(change(0, Some("x")));
+        let mut txn = Transaction::new(change(0, Some("x")));
         txn.fence = Some(fence);
         txn.fence_key = "/registry/leases/kube-system/c".to_owned();
         let request = txn.request();
@@ -288,11 +288,11 @@ mod tests {
     async fn finds_a_lost_update_in_the_history() {
         let history = [kv("old", 5), kv("x", 7), kv("y", 8), kv("z", 11)];
         let read = |_, at| std::future::ready(Ok(history.iter().flatten().rfind(|kv| kv.mod_revision <= at).cloned()));
-        for (ours, time, written) in [("x", 1, Some(7)), ("x", 2, None), ("y", 1, None), ("other", 1, None)] {
-            let update = Transaction { time, ..Transaction::of(change(5, Some(ours))) };
-            assert_eq!(update.updated_before(&history[3..], read).await.unwrap(), written, "{ours} at {time}");
+        for (value, time, expected) in [("x", 1, Some(7)), ("x", 2, None), ("y", 1, None), ("other", 1, None)] {
+            let update = Transaction { time, ..Transaction::new(change(5, Some(value))) };
+            assert_eq!(update.find_lost_update(&history[3..], read).await.unwrap(), expected, "{value} at {time}");
         }
-        let of_etcd = [kv("x", 7).map(|kv| KeyValue { cause: None, ..kv })];
-        assert!(Transaction::of(change(5, Some("x"))).updated_before(&of_etcd, read).await.is_err());
+        let from_etcd = [kv("x", 7).map(|kv| KeyValue { cause: None, ..kv })];
+        assert!(Transaction::new(change(5, Some("x"))).find_lost_update(&from_etcd, read).await.is_err());
     }
 }

@@ -11,48 +11,48 @@ use actix_web::web::Payload;
 use actix_web::{HttpRequest, HttpResponse};
 use http::{HeaderMap, HeaderValue};
 use tokio::time::timeout_at;
-use trireme_https::{Pace, Upgrade};
+use trireme_https::{BandwidthLimit, Upgrade};
 use trireme_machinery::status::Status;
 
 use super::Subresources;
-use super::reverse_proxy::{ProxyTarget, Rest, forward_request, forwarded_headers, query};
+use super::reverse_proxy::{ProxyTarget, UnreadBody, forward_request, forwarded_headers, query};
 use crate::aggregation::{Server, identity_headers};
 use crate::contract::Context;
-use crate::rest::held;
+use crate::rest::hold_until_sent;
 
 impl Subresources {
     /// Proxies a request to its aggregated server.
-    pub(super) async fn aggregated(
+    pub(super) async fn proxy_aggregated(
         &self,
         server: &Server,
         context: &Context,
         http_request: &HttpRequest,
         payload: Payload,
     ) -> HttpResponse {
-        let rest: Rest = Rc::new(Cell::new(Some(payload)));
-        let passing = self.pass_to(server, context, http_request, &rest);
-        let responded = if context.info.verb == "watch" || Upgrade::asked(http_request).is_some() {
-            passing.await
+        let unread_body: UnreadBody = Rc::new(Cell::new(Some(payload)));
+        let proxied = self.forward_to(server, context, http_request, &unread_body);
+        let response = if context.info.verb == "watch" || Upgrade::requested(http_request).is_some() {
+            proxied.await
         } else {
-            let late = || Status::timeout("request did not complete within the allotted timeout", 0);
-            timeout_at(context.deadline, passing).await.unwrap_or_else(|_| Err(late()))
+            let timed_out = || Status::timeout("request did not complete within the allotted timeout", 0);
+            timeout_at(context.deadline, proxied).await.unwrap_or_else(|_| Err(timed_out()))
         };
-        let mut responded = responded.unwrap_or_else(|status| rejected(&status));
+        let mut response = response.unwrap_or_else(|status| error_response(&status));
         if self.inner.rejects_redirects
-            && responded.status().is_redirection()
-            && responded.headers().contains_key(LOCATION)
+            && response.status().is_redirection()
+            && response.headers().contains_key(LOCATION)
         {
-            responded = redirected();
+            response = redirect_rejected();
         }
-        held(responded, rest)
+        hold_until_sent(response, unread_body)
     }
 
-    async fn pass_to(
+    async fn forward_to(
         &self,
         server: &Server,
         context: &Context,
         http_request: &HttpRequest,
-        rest: &Rest,
+        unread_body: &UnreadBody,
     ) -> Result<HttpResponse, Status> {
         if let Some(list) = &server.discovery
             && context.info.verb == "get"
@@ -68,40 +68,40 @@ impl Subresources {
             tracing::warn!(api_service = server.name, %error, "failed to resolve the aggregated API server");
             unavailable()
         })?;
-        let mut headers = forwarded_headers(http_request, |header| self.inner.authenticator.reads(header));
+        let mut headers = forwarded_headers(http_request, |header| self.inner.authenticator.uses_header(header));
         headers.extend(identity_headers(&context.user));
-        headers.extend(own_headers(context));
+        headers.extend(correlation_headers(context));
         let proxy_target = ProxyTarget {
             path: format!("{}{}", http_request.path(), query(http_request)),
             authority: address.authority(),
             prefix: String::new(),
             headers,
-            pace: Pace::default(),
+            bandwidth_limit: BandwidthLimit::default(),
         };
         let send = async |method, path: &str, headers, body| address.send(server, method, path, headers, body).await;
-        forward_request(proxy_target, context, http_request, rest, send).await
+        forward_request(proxy_target, context, http_request, unread_body, send).await
     }
 }
 
 /// The headers that identify the request, so that both servers' records can be correlated.
-fn own_headers(context: &Context) -> HeaderMap {
+fn correlation_headers(context: &Context) -> HeaderMap {
     let mut headers = HeaderMap::new();
     if let Ok(id) = HeaderValue::from_str(&context.audit_id) {
         headers.insert("audit-id", id);
     }
-    if let Some(trace) = context.trace.own().and_then(|trace| HeaderValue::from_str(&trace.to_string()).ok()) {
+    if let Some(trace) = context.trace.trace_parent().and_then(|trace| HeaderValue::from_str(&trace.to_string()).ok()) {
         headers.insert("traceparent", trace);
     }
     headers
 }
 
 /// A client that followed an aggregated server's redirect would send its credentials to the target.
-fn redirected() -> HttpResponse {
+fn redirect_rejected() -> HttpResponse {
     let reason = "the backend attempted to redirect this request, which is not permitted";
     HttpResponse::BadGateway().content_type("text/plain; charset=utf-8").body(reason)
 }
 
-fn rejected(status: &Status) -> HttpResponse {
+fn error_response(status: &Status) -> HttpResponse {
     let code = StatusCode::from_u16(status.code()).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
     let mut response = HttpResponse::build(code);
     response.insert_header(("X-Content-Type-Options", "nosniff"));

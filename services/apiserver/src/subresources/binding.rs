@@ -11,7 +11,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status};
 use trireme_machinery::{meta, names, time};
 
-use super::{Subresources, done, is_dry_run};
+use super::{Subresources, created_status, is_dry_run};
 use crate::contract::{Context, Request};
 use crate::input::decode;
 use crate::pipeline::{ApiResponse, match_namespace, precondition_failed};
@@ -32,12 +32,12 @@ impl Subresources {
         if meta::name(&binding) != name {
             return Err(Status::bad_request("name in URL does not match name in Binding object"));
         }
-        check(&binding)?;
+        validate_target(&binding)?;
         admission.validate(&mut binding).await?;
         let (uid, version) = (meta::uid(&binding).to_owned(), meta::resource_version(&binding).to_owned());
         let found = self.inner.objects.find(&self.inner.pods, &info.namespace, &name).await?;
         let mut change = |pod: &mut Value| {
-            precondition(pod, &found.key, &uid, &version)?;
+            check_preconditions(pod, &found.key, &uid, &version)?;
             assign(pod, &binding, context.now)
                 .map_err(|reason| Status::conflict(&GroupResource::new("", "pods/binding"), &name, reason))
         };
@@ -51,12 +51,12 @@ impl Subresources {
                 .update(context, &self.inner.pods, &info.namespace, &name, "binding", &mut change)
                 .await?;
         }
-        Ok(done())
+        Ok(created_status())
     }
 }
 
 /// Upstream responds to a malformed binding with a bare 500.
-fn check(binding: &Value) -> Result<(), Status> {
+fn validate_target(binding: &Value) -> Result<(), Status> {
     let target = Path::new("target");
     let text = |key: &str| binding["target"][key].as_str().unwrap_or_default();
     let mut errors = Vec::new();
@@ -72,9 +72,9 @@ fn check(binding: &Value) -> Result<(), Status> {
     if errors.is_empty() { Ok(()) } else { Err(Status::failure(500, Reason::Unknown, field::aggregate(&errors))) }
 }
 
-fn precondition(pod: &Value, key: &str, uid: &str, version: &str) -> Result<(), Status> {
-    let reject = |what: &str, wanted: &str, found: &str| {
-        let reason = precondition_failed(key, what, wanted, found);
+fn check_preconditions(pod: &Value, key: &str, uid: &str, version: &str) -> Result<(), Status> {
+    let reject = |field_name: &str, expected: &str, found: &str| {
+        let reason = precondition_failed(key, field_name, expected, found);
         Err(Status::conflict(&GroupResource::new("", "pods"), meta::name(pod), reason))
     };
     if !uid.is_empty() && uid != meta::uid(pod) {
@@ -121,12 +121,12 @@ pub(super) fn set_condition(pod: &mut Value, condition: Value, now: jiff::Timest
         pod["status"]["conditions"] = json!([]);
     }
     let Some(list) = pod["status"]["conditions"].as_array_mut() else { return };
-    match list.iter_mut().find(|known| known["type"] == condition["type"]) {
-        Some(known) => {
-            if known["status"] == condition["status"] {
-                condition.insert("lastTransitionTime".into(), known["lastTransitionTime"].clone());
+    match list.iter_mut().find(|existing| existing["type"] == condition["type"]) {
+        Some(existing) => {
+            if existing["status"] == condition["status"] {
+                condition.insert("lastTransitionTime".into(), existing["lastTransitionTime"].clone());
             }
-            *known = Value::Object(condition);
+            *existing = Value::Object(condition);
         }
         None => list.push(Value::Object(condition)),
     }
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pod_is_bound_once() {
+    fn pod_is_bound_only_once() {
         let binding =
             json!({"metadata": {"name": "p", "labels": {"zone": "z"}}, "target": {"kind": "Node", "name": "n1"}});
         let mut pod = json!({"metadata": {"name": "p"}, "spec": {}, "status": {"phase": "Pending"}});
@@ -145,13 +145,13 @@ mod tests {
         assert_eq!(pod["spec"]["nodeName"], "n1");
         assert_eq!(pod["metadata"]["labels"]["zone"], "z");
         assert_eq!(pod["status"]["conditions"][0]["type"], "PodScheduled");
-        let again = assign(&mut pod, &binding, jiff::Timestamp::UNIX_EPOCH).unwrap_err();
-        assert_eq!(again, "pod p is already assigned to node \"n1\"");
+        let error = assign(&mut pod, &binding, jiff::Timestamp::UNIX_EPOCH).unwrap_err();
+        assert_eq!(error, "pod p is already assigned to node \"n1\"");
     }
 
     #[test]
     fn invalid_target_errors_match_upstream() {
-        let error = check(&json!({"target": {"kind": "Frob", "name": ""}})).unwrap_err();
+        let error = validate_target(&json!({"target": {"kind": "Frob", "name": ""}})).unwrap_err();
         let text = "[target.kind: Unsupported value: \"Frob\": supported values: \"Node\", \"<empty>\", target.name: Required value]";
         assert_eq!((error.code, error.message.as_str()), (500, text));
     }

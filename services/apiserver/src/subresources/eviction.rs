@@ -11,18 +11,18 @@ use trireme_machinery::status::{Reason, Status, cause};
 use trireme_machinery::{conditions, field, meta, time, tree};
 
 use super::binding::set_condition;
-use super::{Subresources, done};
+use super::{Subresources, created_status};
 use crate::contract::{Context, Request};
 use crate::input::decode;
-use crate::input::delete_options::{DeleteOptions, UNSAFE};
+use crate::input::delete_options::{DeleteOptions, UNSAFE_DELETE_OPTION};
 use crate::pipeline::{ApiResponse, check_preconditions, match_namespace};
 
 /// How many times a conflicting write is attempted.
 const MAX_ATTEMPTS: usize = 20;
 /// The maximum number of pending evictions in a budget.
-const MAX_DISRUPTED: usize = 2000;
+const MAX_DISRUPTED_PODS: usize = 2000;
 /// The condition of a budget that allows disruptions.
-const ALLOWED: &str = "DisruptionAllowed";
+const DISRUPTION_ALLOWED: &str = "DisruptionAllowed";
 const BUDGET_VIOLATION: &str = "Cannot evict pod as it would violate the pod's disruption budget.";
 
 impl Subresources {
@@ -40,8 +40,8 @@ impl Subresources {
         if meta::name(&eviction) != info.name {
             return Err(Status::bad_request("name in URL does not match name in Eviction object"));
         }
-        if eviction["deleteOptions"][UNSAFE] == true {
-            let at = Path::new("deleteOptions").child(UNSAFE);
+        if eviction["deleteOptions"][UNSAFE_DELETE_OPTION] == true {
+            let at = Path::new("deleteOptions").child(UNSAFE_DELETE_OPTION);
             let error = field::invalid(&at, &true, "can not be set for pod eviction, try after removing the option");
             return Err(Status::invalid(&kind.gvk_at("eviction"), &info.name, vec![error]));
         }
@@ -49,29 +49,33 @@ impl Subresources {
         admission.validate(&mut eviction).await?;
         // Reject invalid delete options before consuming any budget.
         let dry_run = DeleteOptions::from_value(&options)?.dry_run;
-        let (pinned, wanted) = (is_pinned(&options), preconditions(&options));
-        let mut lost = None;
+        let (has_version, required) = (requires_version(&options), preconditions(&options));
+        let mut last_conflict = None;
         for _ in 0..MAX_ATTEMPTS {
             let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?;
             let value = pod.value();
             // A Pod that fails the preconditions must not consume its budget.
-            check_preconditions(&self.inner.pods, &value, &wanted)?;
+            check_preconditions(&self.inner.pods, &value, &required)?;
             let mut options = options.clone();
-            let unguarded = is_unguarded(&value);
-            let budget = if unguarded { None } else { self.consume_budget(context, &value, dry_run).await? };
+            let ignores_budget = can_ignore_budget(&value);
+            let budget = if ignores_budget { None } else { self.consume_budget(context, &value, dry_run).await? };
             // The Pod could become ready, and so count for its budget, before the deletion. A terminated Pod cannot.
-            if !pinned && (budget.is_some() || (unguarded && !is_terminated(&value))) {
+            if !has_version && (budget.is_some() || (ignores_budget && !is_terminated(&value))) {
                 options["preconditions"]["resourceVersion"] = json!(pod.revision.to_string());
             }
             match (self.delete_evicted(context, &info.namespace, &info.name, options, dry_run).await, budget) {
-                (Ok(()), _) => return Ok(done()),
-                (Err(status), Some(budget)) if status.is_conflict() && !pinned => return Err(too_many(&budget)),
+                (Ok(()), _) => return Ok(created_status()),
+                (Err(status), Some(budget)) if status.is_conflict() && !has_version => {
+                    return Err(budget_not_ready(&budget));
+                }
                 // Retry only if no budget was consumed.
-                (Err(status), None) if status.is_conflict() && !pinned && unguarded => lost = Some(status),
+                (Err(status), None) if status.is_conflict() && !has_version && ignores_budget => {
+                    last_conflict = Some(status)
+                }
                 (Err(status), _) => return Err(status),
             }
         }
-        Err(lost.unwrap_or_else(|| Status::timeout("couldn't evict the pod due to conflicts", 10)))
+        Err(last_conflict.unwrap_or_else(|| Status::timeout("couldn't evict the pod due to conflicts", 10)))
     }
 
     /// Consumes one disruption from the Pod's budget. Returns the budget's name if the Pod may be evicted without
@@ -88,10 +92,10 @@ impl Subresources {
             return Err(Status::failure(500, Reason::Unknown, message));
         }
         let name = meta::name(&budget).to_owned();
-        if !conditions::holds(pod, "Ready") {
+        if !conditions::is_true(pod, "Ready") {
             let count = |field: &str| budget["status"][field].as_i64().unwrap_or(0);
-            let always = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
-            if always || (count("currentHealthy") >= count("desiredHealthy") && count("desiredHealthy") > 0) {
+            let always_allow = budget["spec"]["unhealthyPodEvictionPolicy"] == "AlwaysAllow";
+            if always_allow || (count("currentHealthy") >= count("desiredHealthy") && count("desiredHealthy") > 0) {
                 return Ok(Some(name));
             }
         }
@@ -115,9 +119,9 @@ impl Subresources {
         dry_run: bool,
     ) -> Result<(), Status> {
         if !dry_run {
-            let (pods, wanted) = (&self.inner.pods, preconditions(&options));
+            let (pods, required) = (&self.inner.pods, preconditions(&options));
             let mut mark = |pod: &mut Value| {
-                check_preconditions(pods, pod, &wanted)?;
+                check_preconditions(pods, pod, &required)?;
                 let condition = json!({
                     "type": "DisruptionTarget",
                     "status": "True",
@@ -128,7 +132,7 @@ impl Subresources {
                 Ok(())
             };
             let marked = self.inner.objects.update(context, pods, namespace, name, "status", &mut mark).await?;
-            if is_pinned(&options) {
+            if requires_version(&options) {
                 options["preconditions"]["resourceVersion"] = json!(marked.revision.to_string());
             }
         }
@@ -140,12 +144,12 @@ impl Subresources {
 fn delete_options(eviction: &Value, request: &Request) -> Result<Value, Status> {
     let mut options = Value::Object(eviction["deleteOptions"].as_object().cloned().unwrap_or_default());
     let requested: Vec<_> = request.params("dryRun").collect();
-    let own: Vec<_> = tree::items(&eviction["deleteOptions"]["dryRun"]).filter_map(Value::as_str).collect();
-    if own.is_empty() {
+    let in_body: Vec<_> = tree::items(&eviction["deleteOptions"]["dryRun"]).filter_map(Value::as_str).collect();
+    if in_body.is_empty() {
         options["dryRun"] = json!(requested);
-    } else if !requested.is_empty() && requested != own {
-        let (requested, own) = (requested.join(" "), own.join(" "));
-        let reason = format!("Non-matching dry-run options in request and content: [{requested}] and [{own}]");
+    } else if !requested.is_empty() && requested != in_body {
+        let (requested, in_body) = (requested.join(" "), in_body.join(" "));
+        let reason = format!("Non-matching dry-run options in request and content: [{requested}] and [{in_body}]");
         return Err(Status::failure(500, Reason::Unknown, reason));
     }
     Ok(options)
@@ -153,15 +157,15 @@ fn delete_options(eviction: &Value, request: &Request) -> Result<Value, Status> 
 
 /// Records a Pod's disruption in a budget that allows it. Follows upstream's `checkAndDecrement`.
 fn decrement(budget: &mut Value, pod: &str, now: &str) -> Result<(), Status> {
-    check(budget)?;
-    let left = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0) - 1;
-    budget["status"]["disruptionsAllowed"] = json!(left);
+    check_budget(budget)?;
+    let remaining = budget["status"]["disruptionsAllowed"].as_i64().unwrap_or(0) - 1;
+    budget["status"]["disruptionsAllowed"] = json!(remaining);
     budget["status"]["disruptedPods"][pod] = json!(now);
-    if left == 0 {
-        conditions::set(budget, ALLOWED, false, "InsufficientPods", "", now);
+    if remaining == 0 {
+        conditions::set(budget, DISRUPTION_ALLOWED, false, "InsufficientPods", "", now);
         let observed = budget["status"]["observedGeneration"].clone();
         let mut all = budget["status"]["conditions"].as_array_mut().into_iter().flatten();
-        if let Some(condition) = all.find(|condition| condition["type"] == ALLOWED) {
+        if let Some(condition) = all.find(|condition| condition["type"] == DISRUPTION_ALLOWED) {
             condition["observedGeneration"] = observed;
         }
     }
@@ -169,17 +173,21 @@ fn decrement(budget: &mut Value, pod: &str, now: &str) -> Result<(), Status> {
 }
 
 /// Whether the options require a specific version of the Pod.
-fn is_pinned(options: &Value) -> bool {
+fn requires_version(options: &Value) -> bool {
     options["preconditions"]["resourceVersion"].is_string()
 }
 
 /// The preconditions for the Pod. Empty values impose none.
 fn preconditions(options: &Value) -> DeleteOptions {
-    let wanted = |field: &str| {
+    let precondition = |field: &str| {
         let text = options["preconditions"][field].as_str().filter(|text| !text.is_empty());
         text.map(str::to_owned)
     };
-    DeleteOptions { uid: wanted("uid"), resource_version: wanted("resourceVersion"), ..DeleteOptions::default() }
+    DeleteOptions {
+        uid: precondition("uid"),
+        resource_version: precondition("resourceVersion"),
+        ..DeleteOptions::default()
+    }
 }
 
 fn is_terminated(pod: &Value) -> bool {
@@ -187,7 +195,7 @@ fn is_terminated(pod: &Value) -> bool {
 }
 
 /// Whether the Pod does not count for a budget: it has terminated, is being deleted, or never ran.
-fn is_unguarded(pod: &Value) -> bool {
+fn can_ignore_budget(pod: &Value) -> bool {
     is_terminated(pod) || pod["status"]["phase"] == "Pending"
 }
 
@@ -200,17 +208,17 @@ fn selects(budget: &Value, pod: &Value) -> bool {
     Selector::from_label_selector(selector).is_ok_and(|selector| selector.matches(&labels))
 }
 
-fn too_many(budget: &str) -> Status {
+fn budget_not_ready(budget: &str) -> Status {
     let message = format!("The disruption budget {budget} is still being processed by the server.");
     Status::too_many_requests(BUDGET_VIOLATION, 10).with_cause(cause::DISRUPTION_BUDGET, message, "")
 }
 
-fn check(budget: &Value) -> Result<(), Status> {
+fn check_budget(budget: &Value) -> Result<(), Status> {
     let name = meta::name(budget);
     let status = &budget["status"];
     let count = |field: &str| status[field].as_i64().unwrap_or(0);
     if count("observedGeneration") < meta::generation(budget) {
-        return Err(too_many(name));
+        return Err(budget_not_ready(name));
     }
     let resource = GroupResource::new("policy", "poddisruptionbudget");
     let forbid = |error: &str, text: String| {
@@ -220,7 +228,7 @@ fn check(budget: &Value) -> Result<(), Status> {
         let error = "pdb disruptions allowed is negative";
         return forbid(error, format!("The disruption budget {name} does not allow evicting pods currently: {error}"));
     }
-    if status["disruptedPods"].as_object().is_some_and(|pods| pods.len() > MAX_DISRUPTED) {
+    if status["disruptedPods"].as_object().is_some_and(|pods| pods.len() > MAX_DISRUPTED_PODS) {
         return forbid(
             "DisruptedPods map too big - too many evictions not confirmed by PDB controller",
             format!(
@@ -233,7 +241,7 @@ fn check(budget: &Value) -> Result<(), Status> {
         return Ok(());
     }
     let conditions = status["conditions"].as_array().into_iter().flatten();
-    let condition = conditions.into_iter().find(|c| c["type"] == ALLOWED && c["status"] == "False");
+    let condition = conditions.into_iter().find(|c| c["type"] == DISRUPTION_ALLOWED && c["status"] == "False");
     let text = |field: &str| condition.and_then(|c| c[field].as_str()).unwrap_or_default();
     let (current, desired) = (count("currentHealthy"), count("desiredHealthy"));
     let message = if !text("message").is_empty() && text("reason") == "SyncFailed" {
@@ -260,7 +268,7 @@ mod tests {
             "metadata": {"name": "b", "generation": 1},
             "status": {"observedGeneration": 1, "disruptionsAllowed": 0, "currentHealthy": 1, "desiredHealthy": 1},
         });
-        let rejected = check(&budget).unwrap_err();
+        let rejected = check_budget(&budget).unwrap_err();
         assert_eq!((rejected.code, rejected.message.as_str()), (429, BUDGET_VIOLATION));
         let details = rejected.details.unwrap();
         assert_eq!(details.causes[0].message, "The disruption budget b needs 1 healthy pods and has 1 currently");
@@ -268,7 +276,7 @@ mod tests {
 
     #[test]
     fn only_running_pods_count() {
-        assert!(is_unguarded(&json!({"status": {"phase": "Pending"}})));
-        assert!(!is_unguarded(&json!({"status": {"phase": "Running"}})));
+        assert!(can_ignore_budget(&json!({"status": {"phase": "Pending"}})));
+        assert!(!can_ignore_budget(&json!({"status": {"phase": "Running"}})));
     }
 }

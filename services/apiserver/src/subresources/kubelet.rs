@@ -7,10 +7,10 @@ use http::{HeaderMap, Method, Response};
 use hyper::body::Incoming;
 use rustls::ClientConfig;
 use serde_json::Value;
-use trireme_https::Pace;
+use trireme_https::BandwidthLimit;
 use trireme_kinds::{Kind, Registry};
 use trireme_machinery::status::Status;
-use trireme_service::tls::{self, Authorities, Identity};
+use trireme_service::tls::{self, CaBundle, Identity};
 
 use crate::config::Config;
 use crate::contract::Objects;
@@ -24,7 +24,7 @@ pub(crate) struct Kubelets {
     nodes: Arc<Kind>,
     tls: Arc<ClientConfig>,
     /// For requests that skip verification.
-    unverified: Arc<ClientConfig>,
+    insecure_tls: Arc<ClientConfig>,
     /// For servers other than kubelets: no verification, and no client certificate.
     third_party_tls: Arc<ClientConfig>,
     address_types: Vec<String>,
@@ -32,7 +32,7 @@ pub(crate) struct Kubelets {
     port: u16,
     connect_timeout: Duration,
     /// The bandwidth limit of all upgraded connections.
-    pub(super) pace: Pace,
+    pub(super) bandwidth_limit: BandwidthLimit,
 }
 
 /// The location of a backend.
@@ -45,7 +45,7 @@ pub(crate) struct Location {
     /// Whether it uses TLS.
     pub(crate) tls: bool,
     /// Whether the address comes from an API object, and so must not be a loopback or link-local address.
-    pub(crate) foreign: bool,
+    pub(crate) untrusted: bool,
     /// Whether it is an arbitrary server rather than a kubelet.
     pub(crate) is_third_party: bool,
 }
@@ -62,27 +62,27 @@ impl Kubelets {
     /// Creates the client from the flags. Without a CA, kubelets are not verified, as in upstream.
     pub(crate) fn new(objects: Arc<dyn Objects>, registry: &Registry, config: &Config) -> Result<Self, Error> {
         let identity = match (&config.kubelet_client_certificate, &config.kubelet_client_key) {
-            (Some(certificate), Some(key)) => Some(Identity::from_files(certificate, key).map_err(Error::Kubelets)?),
+            (Some(certificate), Some(key)) => Some(Identity::from_files(certificate, key).map_err(Error::KubeletTls)?),
             _ => None,
         };
-        let unverified = tls::insecure_client_config(identity.as_ref(), &["http/1.1"]).map_err(Error::Kubelets)?;
+        let insecure_tls = tls::insecure_client_config(identity.as_ref(), &["http/1.1"]).map_err(Error::KubeletTls)?;
         let tls = match &config.kubelet_certificate_authority {
             Some(path) => {
-                let authorities = Authorities::from_file(path).map_err(Error::Kubelets)?;
-                tls::client_config(&authorities, identity.as_ref(), &["http/1.1"]).map_err(Error::Kubelets)?
+                let ca = CaBundle::from_file(path).map_err(Error::KubeletTls)?;
+                tls::client_config(&ca, identity.as_ref(), &["http/1.1"]).map_err(Error::KubeletTls)?
             }
-            None => unverified.clone(),
+            None => insecure_tls.clone(),
         };
         Ok(Self {
             objects,
             nodes: required_kinds::kind(registry, "", "nodes")?,
             tls,
-            unverified,
-            third_party_tls: tls::insecure_client_config(None, &["http/1.1"]).map_err(Error::Kubelets)?,
+            insecure_tls,
+            third_party_tls: tls::insecure_client_config(None, &["http/1.1"]).map_err(Error::KubeletTls)?,
             address_types: config.kubelet_preferred_address_types.clone(),
             port: config.kubelet_port,
             connect_timeout: config.kubelet_timeout,
-            pace: Pace(config.listeners.max_connection_bytes_per_sec),
+            bandwidth_limit: BandwidthLimit(config.listeners.max_connection_bytes_per_sec),
         })
     }
 
@@ -91,7 +91,7 @@ impl Kubelets {
         let stored = self.objects.get(&self.nodes, "", node).await?;
         let value = stored.value();
         let addresses = value["status"]["addresses"].as_array().cloned().unwrap_or_default();
-        let by_type = |wanted: &String| addresses.iter().find(|address| address["type"] == wanted.as_str());
+        let by_type = |address_type: &String| addresses.iter().find(|address| address["type"] == address_type.as_str());
         let address = self.address_types.iter().find_map(by_type).and_then(|address| address["address"].as_str());
         let Some(host) = address else {
             let types = self.address_types.join(" ");
@@ -102,7 +102,7 @@ impl Kubelets {
         };
         let port = value.pointer("/status/daemonEndpoints/kubeletEndpoint/Port").and_then(Value::as_u64);
         let port = port.and_then(|port| u16::try_from(port).ok()).filter(|port| *port != 0).unwrap_or(self.port);
-        Ok(Location { host: host.to_owned(), port, tls: true, foreign: false, is_third_party: false })
+        Ok(Location { host: host.to_owned(), port, tls: true, untrusted: false, is_third_party: false })
     }
 
     /// Sends one request on a dedicated connection, which closes with the response body (or continues after an
@@ -116,14 +116,15 @@ impl Kubelets {
         body: Body,
         verify: bool,
     ) -> Result<Response<Incoming>, Status> {
-        let Location { host, port, foreign, .. } = location;
+        let Location { host, port, untrusted, .. } = location;
         let config = match verify {
             _ if location.is_third_party => &self.third_party_tls,
             true => &self.tls,
-            false => &self.unverified,
+            false => &self.insecure_tls,
         };
         let tls = location.tls.then(|| (host.as_str(), config.clone()));
-        let endpoint = Endpoint { host, port: *port, foreign: *foreign, connect_timeout: self.connect_timeout, tls };
+        let endpoint =
+            Endpoint { host, port: *port, untrusted: *untrusted, connect_timeout: self.connect_timeout, tls };
         endpoint.send(method, path_and_query, headers, body).await
     }
 }

@@ -12,22 +12,22 @@ use trireme_machinery::status::Status;
 
 use super::Subresources;
 use crate::contract::{Body, RawResponse, Request};
-use crate::input::options::flag;
+use crate::input::options::bool_param;
 use crate::outbound::dial::empty;
 use crate::pipeline::ApiResponse;
 
 /// Parameters that are forwarded to the kubelet unchanged.
-const FORWARDED: [&str; 8] =
+const FORWARDED_PARAMS: [&str; 8] =
     ["follow", "previous", "timestamps", "sinceSeconds", "sinceTime", "tailLines", "limitBytes", "stream"];
 /// The maximum bytes read of an error response, as in upstream. A node cannot be trusted to end its response.
 const MAX_ERROR_BYTES: usize = 50_000;
 
 impl Subresources {
     pub(super) async fn logs(&self, request: &Request) -> Result<ApiResponse, Status> {
-        check(request)?;
+        validate_options(request)?;
         let info = &request.info;
         let pod = self.inner.objects.get(&self.inner.pods, &info.namespace, &info.name).await?.value();
-        let container = container(&pod, request.param("container").unwrap_or_default(), &info.name)?;
+        let container = resolve_container(&pod, request.param("container").unwrap_or_default(), &info.name)?;
         let node = pod["spec"]["nodeName"].as_str().unwrap_or_default();
         if node.is_empty() {
             // An unscheduled Pod has no logs, which is not an error.
@@ -39,28 +39,28 @@ impl Subresources {
             }));
         }
         let location = self.inner.kubelets.locate(node).await?;
-        let path = format!("/containerLogs/{}/{}/{container}?{}", info.namespace, info.name, forwarded(request));
-        let verify = !flag(request, "insecureSkipTLSVerifyBackend").unwrap_or(false);
+        let path = format!("/containerLogs/{}/{}/{container}?{}", info.namespace, info.name, forwarded_query(request));
+        let verify = !bool_param(request, "insecureSkipTLSVerifyBackend").unwrap_or(false);
         let response =
             self.inner.kubelets.send(&location, Method::GET, &path, HeaderMap::new(), empty(), verify).await?;
         let code = response.status().as_u16();
         if !(200..=206).contains(&code) {
             let text = read_error_body(response.into_body()).await;
-            return Err(rejected(code, &String::from_utf8_lossy(&text), &info.name));
+            return Err(kubelet_error(code, &String::from_utf8_lossy(&text), &info.name));
         }
         let stream = BodyStream::new(response.into_body())
             .try_filter_map(|frame| async { Ok(frame.into_data().ok()) })
             .map(|chunk| chunk.map_err(std::io::Error::other));
-        Ok(text(Body::Stream(Box::pin(stream))))
+        Ok(text_response(Body::Stream(Box::pin(stream))))
     }
 }
 
-fn forwarded(request: &Request) -> String {
-    let pairs = request.query.iter().filter(|(key, _)| FORWARDED.contains(&key.as_str()));
+fn forwarded_query(request: &Request) -> String {
+    let pairs = request.query.iter().filter(|(key, _)| FORWARDED_PARAMS.contains(&key.as_str()));
     url::form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish()
 }
 
-fn text(body: Body) -> ApiResponse {
+fn text_response(body: Body) -> ApiResponse {
     ApiResponse::Raw(RawResponse { code: 200, content_type: "text/plain".to_owned(), headers: Vec::new(), body })
 }
 
@@ -79,7 +79,7 @@ async fn read_error_body(mut body: impl hyper::body::Body<Data = Bytes> + Unpin)
 }
 
 /// Converts a kubelet's error response to a Status.
-fn rejected(code: u16, body: &str, pod: &str) -> Status {
+fn kubelet_error(code: u16, body: &str, pod: &str) -> Status {
     let body = body.trim_end();
     match code {
         500 => Status::internal(body),
@@ -88,15 +88,15 @@ fn rejected(code: u16, body: &str, pod: &str) -> Status {
     }
 }
 
-fn check(request: &Request) -> Result<(), Status> {
+fn validate_options(request: &Request) -> Result<(), Status> {
     let mut errors = Vec::new();
     let number = |name: &str| -> Result<Option<i64>, Status> {
         let Some(text) = request.param(name) else { return Ok(None) };
-        let wrong = || {
-            let reason = trireme_machinery::go::quote(text);
-            Status::bad_request(format!("strconv.ParseInt: parsing {reason}: invalid syntax"))
+        let parse_error = || {
+            let quoted = trireme_machinery::go::quote(text);
+            Status::bad_request(format!("strconv.ParseInt: parsing {quoted}: invalid syntax"))
         };
-        text.parse().map(Some).map_err(|_| wrong())
+        text.parse().map(Some).map_err(|_| parse_error())
     };
     let mut at_least = |name: &str, min: i64, detail: &str| -> Result<(), Status> {
         if let Some(value) = number(name)?.filter(|value| *value < min) {
@@ -120,7 +120,7 @@ fn check(request: &Request) -> Result<(), Status> {
 }
 
 /// Returns the requested container, or else the Pod's only one.
-pub(super) fn container(pod: &Value, requested: &str, name: &str) -> Result<String, Status> {
+pub(super) fn resolve_container(pod: &Value, requested: &str, pod_name: &str) -> Result<String, Status> {
     let names = |list: &str| -> Vec<&str> {
         let containers = pod["spec"][list].as_array().into_iter().flatten();
         containers.filter_map(|container| container["name"].as_str()).collect()
@@ -130,15 +130,15 @@ pub(super) fn container(pod: &Value, requested: &str, name: &str) -> Result<Stri
         if containers.contains(&requested) || init.contains(&requested) || ephemeral.contains(&requested) {
             return Ok(requested.to_owned());
         }
-        return Err(Status::bad_request(format!("container {requested} is not valid for pod {name}")));
+        return Err(Status::bad_request(format!("container {requested} is not valid for pod {pod_name}")));
     }
     match containers.as_slice() {
         [only] => Ok((*only).to_owned()),
-        [] => Err(Status::bad_request(format!("a container name must be specified for pod {name}"))),
+        [] => Err(Status::bad_request(format!("a container name must be specified for pod {pod_name}"))),
         _ => {
             let all = [init, containers, ephemeral].concat().join(" ");
             Err(Status::bad_request(format!(
-                "a container name must be specified for pod {name}, choose one of: [{all}]"
+                "a container name must be specified for pod {pod_name}, choose one of: [{all}]"
             )))
         }
     }
@@ -155,19 +155,20 @@ mod tests {
 
     #[test]
     fn container_must_be_unambiguous() {
-        let one = json!({"spec": {"containers": [{"name": "a"}]}});
-        assert_eq!(container(&one, "", "p").unwrap(), "a");
-        let two = json!({"spec": {"containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
-        let error = container(&two, "", "p").unwrap_err();
+        let single = json!({"spec": {"containers": [{"name": "a"}]}});
+        assert_eq!(resolve_container(&single, "", "p").unwrap(), "a");
+        let multiple =
+            json!({"spec": {"containers": [{"name": "a"}, {"name": "b"}], "initContainers": [{"name": "i"}]}});
+        let error = resolve_container(&multiple, "", "p").unwrap_err();
         assert_eq!(error.message, "a container name must be specified for pod p, choose one of: [i a b]");
-        assert_eq!(container(&two, "i", "p").unwrap(), "i");
-        assert_eq!(container(&two, "x", "p").unwrap_err().message, "container x is not valid for pod p");
+        assert_eq!(resolve_container(&multiple, "i", "p").unwrap(), "i");
+        assert_eq!(resolve_container(&multiple, "x", "p").unwrap_err().message, "container x is not valid for pod p");
     }
 
     #[tokio::test]
     async fn endless_error_body_is_truncated() {
-        let piece = || Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(&[b'x'; 999])));
-        let endless = futures::stream::repeat_with(piece);
+        let frame = || Ok::<_, std::io::Error>(Frame::data(Bytes::from_static(&[b'x'; 999])));
+        let endless = futures::stream::repeat_with(frame);
         assert_eq!(read_error_body(StreamBody::new(endless)).await.len(), MAX_ERROR_BYTES);
         assert_eq!(read_error_body(full(Bytes::from_static(b"no"))).await, b"no");
     }

@@ -1,12 +1,12 @@
 //! Subresources with their own handlers, and kinds that are never stored.
 //!
 //! Reviews and TokenRequests are dispatched to [`crate::auth::reviews`] and [`crate::tokens`]. The other subresources
-//! (`status`, `scale`, `ephemeralcontainers`, `resize`, `finalize`, `approval`) are updates with different rules, which the
-//! engine handles.
+//! (`status`, `scale`, `ephemeralcontainers`, `resize`, `finalize`, `approval`) are updates with different rules, which
+//! the engine handles.
 
-mod admitted;
 mod aggregated;
 pub(crate) mod binding;
+mod body_admission;
 pub(crate) mod connect;
 pub(crate) mod eviction;
 pub(crate) mod kubelet;
@@ -31,7 +31,7 @@ use crate::cache::Cache;
 use crate::config::Config;
 use crate::contract::{Context, Objects, Request};
 use crate::error::Error;
-use crate::input::bodies::Bodies;
+use crate::input::bodies::BodyKinds;
 use crate::input::decode;
 use crate::pipeline::{
     ApiResponse, Handler, ObjectBody, ObjectResponse, dedup_owners, match_namespace, track_unstored,
@@ -56,7 +56,7 @@ struct Inner {
     issuer: Option<Issuer>,
     kubelets: Kubelets,
     chain: admission::Chain,
-    bodies: Bodies,
+    bodies: BodyKinds,
     aggregation: Aggregation,
     /// Whether redirects from aggregated servers are withheld from clients.
     rejects_redirects: bool,
@@ -65,7 +65,7 @@ struct Inner {
 }
 
 /// The dependencies of the subresources.
-pub(crate) struct Parts {
+pub(crate) struct Dependencies {
     /// Reads and writes objects.
     pub(crate) objects: Arc<dyn Objects>,
     /// The built-in kinds.
@@ -82,9 +82,9 @@ pub(crate) struct Parts {
 
 impl Subresources {
     /// Creates the handler from its dependencies and the flags.
-    pub(crate) fn new(parts: Parts, config: &Config) -> Result<Self, Error> {
-        let Parts { objects, registry, cache, auth, chain, aggregation } = parts;
-        let missing = |what: &str| Error::Kind(what.to_owned());
+    pub(crate) fn new(dependencies: Dependencies, config: &Config) -> Result<Self, Error> {
+        let Dependencies { objects, registry, cache, auth, chain, aggregation } = dependencies;
+        let missing = |name: &str| Error::MissingKind(name.to_owned());
         let issuer = match flags::signing_key(config)? {
             None => None,
             Some(key) => {
@@ -102,7 +102,7 @@ impl Subresources {
             pods: required_kinds::kind(&registry, "", "pods")?,
             budgets: required_kinds::kind(&registry, "policy", "poddisruptionbudgets")?,
             kubelets: Kubelets::new(objects.clone(), &registry, config)?,
-            bodies: Bodies::new(&registry).ok_or_else(|| missing("bodies"))?,
+            bodies: BodyKinds::new(&registry).ok_or_else(|| missing("bodies"))?,
             reviews: Reviews::new(auth.authenticator.clone(), auth.authorizer.clone()),
             authenticator: auth.authenticator,
             authorizer: auth.authorizer,
@@ -183,7 +183,7 @@ fn created(kind: &Arc<Kind>, object: Value) -> ApiResponse {
 }
 
 /// `Status: Success` with 201, the response to an action that stores no object.
-fn done() -> ApiResponse {
+fn created_status() -> ApiResponse {
     let mut status = Status::success(None);
     status.code = 201;
     ApiResponse::Status(Box::new(status))

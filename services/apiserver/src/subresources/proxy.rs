@@ -1,7 +1,7 @@
 //! `nodes/proxy`, `pods/proxy` and `services/proxy`.
 //!
-//! Backends are untrusted: their certificates are not verified, and they receive no client certificate. The exception is a
-//! node's kubelet at its own port.
+//! Backends are untrusted: their certificates are not verified, and they receive no client certificate. The exception
+//! is a node's kubelet at its own port.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -17,16 +17,16 @@ use trireme_machinery::status::Status;
 use trireme_machinery::tree;
 
 use super::Subresources;
-use super::connect::{rejected, with_query};
+use super::connect::{error_response, request_with_query};
 use super::kubelet::{Kubelets, Location};
-use super::reverse_proxy::{ProxyTarget, Rest, forward_request, forwarded_headers, query};
+use super::reverse_proxy::{ProxyTarget, UnreadBody, forward_request, forwarded_headers, query};
 use crate::contract::{Context, RequestInfo};
 use crate::outbound::dial::is_global_unicast;
-use crate::outbound::service::ready;
-use crate::rest::held;
+use crate::outbound::service::ready_endpoints;
+use crate::rest::hold_until_sent;
 
 /// The characters that are percent-encoded in a path, as in upstream.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
+const PATH_ENCODE_SET: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
     .remove(b'.')
@@ -44,28 +44,29 @@ const PATH: &AsciiSet = &NON_ALPHANUMERIC
 impl Subresources {
     /// Serves a proxy request.
     pub(super) async fn proxy(&self, context: &Context, http_request: &HttpRequest, payload: Payload) -> HttpResponse {
-        let rest: Rest = Rc::new(Cell::new(Some(payload)));
-        let located = match self.admit_stream(context, &with_query(context, http_request)).await {
+        let unread_body: UnreadBody = Rc::new(Cell::new(Some(payload)));
+        let target = match self.admit_stream(context, &request_with_query(context, http_request)).await {
             Ok(options) => self.backend(&context.info).await.map(|location| (location, options)),
             Err(status) => Err(status),
         };
-        let responded = match located {
+        let result = match target {
             Ok((location, options)) => {
-                let reads = |header: &str| self.inner.authenticator.reads(header);
+                let is_auth_header = |header: &str| self.inner.authenticator.uses_header(header);
                 let subpath = tree::text(&options, &["path"]);
-                forward(&self.inner.kubelets, &location, subpath, context, http_request, &rest, reads).await
+                forward(&self.inner.kubelets, &location, subpath, context, http_request, &unread_body, is_auth_header)
+                    .await
             }
             Err(status) => Err(status),
         };
-        held(responded.unwrap_or_else(|status| rejected(&status)), rest)
+        hold_until_sent(result.unwrap_or_else(|status| error_response(&status)), unread_body)
     }
 
     async fn backend(&self, info: &RequestInfo) -> Result<Location, Status> {
-        let (scheme, name, port) = split(&info.name);
+        let (scheme, name, port) = split_scheme_name_port(&info.name);
         match info.resource.as_str() {
             "nodes" => {
                 let mut location = self.inner.kubelets.locate(name).await?;
-                location.foreign = true;
+                location.untrusted = true;
                 if let Some(port) = port {
                     let port = port
                         .parse()
@@ -83,41 +84,48 @@ impl Subresources {
                 if !host.parse().is_ok_and(is_global_unicast) {
                     return Err(Status::bad_request("address not allowed"));
                 }
-                let first = pod.pointer("/spec/containers").and_then(Value::as_array).into_iter().flatten();
-                let first = first.flat_map(|container| container["ports"].as_array().into_iter().flatten()).next();
+                let first_port = pod.pointer("/spec/containers").and_then(Value::as_array).into_iter().flatten();
+                let first_port =
+                    first_port.flat_map(|container| container["ports"].as_array().into_iter().flatten()).next();
                 let port = match port {
                     Some(port) => port.parse().ok(),
-                    None => {
-                        first.and_then(|port| port["containerPort"].as_u64()).and_then(|port| u16::try_from(port).ok())
-                    }
+                    None => first_port
+                        .and_then(|port| port["containerPort"].as_u64())
+                        .and_then(|port| u16::try_from(port).ok()),
                 };
                 let port = port.unwrap_or(if scheme == "https" { 443 } else { 80 });
                 Ok(Location {
                     host: host.to_owned(),
                     port,
                     tls: scheme == "https",
-                    foreign: true,
+                    untrusted: true,
                     is_third_party: true,
                 })
             }
-            _ => self.service(&info.namespace, scheme, name, port).await,
+            _ => self.service_backend(&info.namespace, scheme, name, port).await,
         }
     }
 
     /// Returns an endpoint's address if it refers to a Pod in this namespace that has that address. An EndpointSlice
     /// alone is not trusted as a proxy target.
-    fn pod_of_endpoint(&self, namespace: &str, endpoint: &Value) -> Option<String> {
+    fn verified_pod_address(&self, namespace: &str, endpoint: &Value) -> Option<String> {
         let address = endpoint["addresses"][0].as_str()?;
         let target = &endpoint["targetRef"];
         if target["namespace"] != namespace {
             return None;
         }
         let pod = self.inner.objects.reader().get(&self.inner.pods, namespace, target["name"].as_str()?)?.value();
-        let has = pod["status"]["podIPs"].as_array()?.iter().any(|ip| ip["ip"] == address);
-        has.then(|| address.to_owned())
+        let has_address = pod["status"]["podIPs"].as_array()?.iter().any(|ip| ip["ip"] == address);
+        has_address.then(|| address.to_owned())
     }
 
-    async fn service(&self, namespace: &str, scheme: &str, name: &str, port: Option<&str>) -> Result<Location, Status> {
+    async fn service_backend(
+        &self,
+        namespace: &str,
+        scheme: &str,
+        name: &str,
+        port: Option<&str>,
+    ) -> Result<Location, Status> {
         let missing = || Status::unknown_resource();
         let kinds = self.inner.cache.kinds();
         let services = kinds.by_resource("", "v1", "services").ok_or_else(missing)?;
@@ -134,12 +142,13 @@ impl Subresources {
             }
             Err(_) => port.unwrap_or_default().to_owned(),
         };
-        for slice in self.inner.objects.reader().slices(namespace, name) {
+        for slice in self.inner.objects.reader().endpoint_slices(namespace, name) {
             let slice = slice.value();
-            let mut ready = ready(&slice, &port_name);
-            let found = ready.find_map(|(endpoint, port)| Some((self.pod_of_endpoint(namespace, endpoint)?, port)));
+            let mut ready = ready_endpoints(&slice, &port_name);
+            let found =
+                ready.find_map(|(endpoint, port)| Some((self.verified_pod_address(namespace, endpoint)?, port)));
             if let Some((host, port)) = found {
-                return Ok(Location { host, port, tls: scheme == "https", foreign: true, is_third_party: true });
+                return Ok(Location { host, port, tls: scheme == "https", untrusted: true, is_third_party: true });
             }
         }
         let resource = GroupResource::new("", "services");
@@ -155,35 +164,35 @@ async fn forward(
     subpath: &str,
     context: &Context,
     http_request: &HttpRequest,
-    rest: &Rest,
-    reads: impl Fn(&str) -> bool,
+    unread_body: &UnreadBody,
+    is_auth_header: impl Fn(&str) -> bool,
 ) -> Result<HttpResponse, Status> {
     let info = &context.info;
     let query = query(http_request);
     let is_read = matches!(http_request.method().as_str(), "GET" | "HEAD");
-    if is_read && Upgrade::asked(http_request).is_none() && subpath.is_empty() {
+    if is_read && Upgrade::requested(http_request).is_none() && subpath.is_empty() {
         // A page's relative links need a trailing slash.
-        let mut moved = HttpResponse::MovedPermanently();
-        return Ok(moved.insert_header(("Location", format!("{}/{query}", http_request.path()))).finish());
+        let mut redirect = HttpResponse::MovedPermanently();
+        return Ok(redirect.insert_header(("Location", format!("{}/{query}", http_request.path()))).finish());
     }
-    let subpath_of = info.parts.get(3..).unwrap_or_default().join("/");
-    let prefix = info.path.trim_end_matches('/').strip_suffix(&subpath_of).unwrap_or(&info.path);
+    let raw_subpath = info.parts.get(3..).unwrap_or_default().join("/");
+    let prefix = info.path.trim_end_matches('/').strip_suffix(&raw_subpath).unwrap_or(&info.path);
     let proxy_target = ProxyTarget {
-        path: format!("{}{query}", path(info, subpath)),
+        path: format!("{}{query}", backend_path(info, subpath)),
         authority: location.authority(),
         prefix: prefix.trim_end_matches('/').to_owned(),
-        headers: forwarded_headers(http_request, reads),
-        pace: kubelets.pace,
+        headers: forwarded_headers(http_request, is_auth_header),
+        bandwidth_limit: kubelets.bandwidth_limit,
     };
     let send =
         async |method, path: &str, headers, body| kubelets.send(location, method, path, headers, body, true).await;
-    forward_request(proxy_target, context, http_request, rest, send).await
+    forward_request(proxy_target, context, http_request, unread_body, send).await
 }
 
 /// Returns the re-encoded backend path for `subpath`. It ends with a slash if the request's path does.
-fn path(info: &RequestInfo, subpath: &str) -> String {
+fn backend_path(info: &RequestInfo, subpath: &str) -> String {
     let mut path = String::from("/");
-    path.extend(percent_encoding::utf8_percent_encode(subpath.strip_prefix('/').unwrap_or(subpath), PATH));
+    path.extend(percent_encoding::utf8_percent_encode(subpath.strip_prefix('/').unwrap_or(subpath), PATH_ENCODE_SET));
     if info.path.ends_with('/') && !path.ends_with('/') {
         path.push('/');
     }
@@ -191,13 +200,13 @@ fn path(info: &RequestInfo, subpath: &str) -> String {
 }
 
 /// `name`, `name:port` or `scheme:name:port`.
-fn split(id: &str) -> (&str, &str, Option<&str>) {
+fn split_scheme_name_port(id: &str) -> (&str, &str, Option<&str>) {
     let parts: Vec<&str> = id.split(':').collect();
-    let given = |port: &'_ str| !port.is_empty();
+    let non_empty = |port: &'_ str| !port.is_empty();
     match parts.as_slice() {
-        [name, port] => ("http", name, Some(*port).filter(|port| given(port))),
+        [name, port] => ("http", name, Some(*port).filter(|port| non_empty(port))),
         [scheme, name, port] => {
-            (if scheme.is_empty() { "http" } else { scheme }, name, Some(*port).filter(|port| given(port)))
+            (if scheme.is_empty() { "http" } else { scheme }, name, Some(*port).filter(|port| non_empty(port)))
         }
         _ => ("http", id, None),
     }
@@ -205,7 +214,7 @@ fn split(id: &str) -> (&str, &str, Option<&str>) {
 
 #[cfg(test)]
 #[path = "proxy_tests.rs"]
-mod over_connections;
+mod connection_tests;
 
 #[cfg(test)]
 mod tests {
@@ -216,7 +225,7 @@ mod tests {
     fn paths_reach_the_backend_intact() {
         let subpath_for = |path: &str| {
             let info = RequestInfo::parse("GET", path, false, None);
-            super::path(&info, &subpath(&info))
+            super::backend_path(&info, &subpath(&info))
         };
         let pod = "/api/v1/namespaces/a/pods/p/proxy";
         assert_eq!(subpath_for(pod), "/");
@@ -226,15 +235,15 @@ mod tests {
         assert_eq!(subpath_for(&format!("{pod}/a b?c%/x;y=z")), "/a%20b%3Fc%25/x;y=z");
         // A path that a webhook has changed.
         let info = RequestInfo::parse("GET", &format!("{pod}/a"), false, None);
-        assert_eq!(super::path(&info, "/b c"), "/b%20c");
-        assert_eq!(super::path(&info, "b"), "/b");
+        assert_eq!(super::backend_path(&info, "/b c"), "/b%20c");
+        assert_eq!(super::backend_path(&info, "b"), "/b");
     }
 
     #[test]
-    fn names_may_carry_scheme_and_port() {
-        assert_eq!(split("web"), ("http", "web", None));
-        assert_eq!(split("web:80"), ("http", "web", Some("80")));
-        assert_eq!(split("https:web:tls"), ("https", "web", Some("tls")));
-        assert_eq!(split("https:web:"), ("https", "web", None));
+    fn names_may_include_scheme_and_port() {
+        assert_eq!(split_scheme_name_port("web"), ("http", "web", None));
+        assert_eq!(split_scheme_name_port("web:80"), ("http", "web", Some("80")));
+        assert_eq!(split_scheme_name_port("https:web:tls"), ("https", "web", Some("tls")));
+        assert_eq!(split_scheme_name_port("https:web:"), ("https", "web", None));
     }
 }

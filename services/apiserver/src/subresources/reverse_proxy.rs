@@ -16,12 +16,12 @@ use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use hyper::body::{Frame, Incoming};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use trireme_https::{Pace, Upgrade, join};
+use trireme_https::{BandwidthLimit, Upgrade, join};
 use trireme_machinery::go::quote;
 use trireme_machinery::status::Status;
 
-use super::links::Page;
-use crate::auth::websocket::forget_token;
+use super::links::HtmlRewriter;
+use crate::auth::websocket::strip_token;
 use crate::contract::Context;
 use crate::outbound::dial::{Body, empty};
 
@@ -38,10 +38,10 @@ const HOP_BY_HOP: [&str; 9] = [
     "upgrade",
 ];
 /// The prefixes of identity headers. They are meant for this server, and a backend would trust them.
-const IDENTITY: [&str; 3] = ["authorization", "impersonate-", "x-remote-"];
+const IDENTITY_HEADER_PREFIXES: [&str; 3] = ["authorization", "impersonate-", "x-remote-"];
 
 /// The unread rest of the request's body.
-pub(super) type Rest = Rc<Cell<Option<Payload>>>;
+pub(super) type UnreadBody = Rc<Cell<Option<Payload>>>;
 
 /// The target of a proxied request.
 pub(super) struct ProxyTarget {
@@ -54,7 +54,7 @@ pub(super) struct ProxyTarget {
     /// The headers to send.
     pub(super) headers: HeaderMap,
     /// The bandwidth limit after an upgrade.
-    pub(super) pace: Pace,
+    pub(super) bandwidth_limit: BandwidthLimit,
 }
 
 /// The query with its question mark, if there is one.
@@ -68,10 +68,10 @@ pub(super) async fn forward_request(
     proxy_target: ProxyTarget,
     context: &Context,
     http_request: &HttpRequest,
-    rest: &Rest,
+    unread_body: &UnreadBody,
     send: impl AsyncFnOnce(Method, &str, HeaderMap, Body) -> Result<http::Response<Incoming>, Status>,
 ) -> Result<HttpResponse, Status> {
-    let upgrade = Upgrade::asked(http_request);
+    let upgrade = Upgrade::requested(http_request);
     let method = Method::from_bytes(http_request.method().as_str().as_bytes())
         .map_err(|_| Status::bad_request(format!("invalid method {}", quote(http_request.method().as_str()))))?;
     let mut headers = proxy_target.headers.clone();
@@ -92,11 +92,11 @@ pub(super) async fn forward_request(
         headers.extend(upgrade.headers());
         empty()
     } else if has_body(http_request) {
-        pump(rest.clone())
+        stream_body(unread_body.clone())
     } else {
         empty()
     };
-    let reply = send(method, &proxy_target.path, headers, body).await.map_err(|status| {
+    let backend_response = send(method, &proxy_target.path, headers, body).await.map_err(|status| {
         // Dial errors are worded differently for proxies than for kubelets. Other errors stay unchanged.
         match status.message.strip_prefix("error dialing backend: ") {
             Some(reason) => Status::service_unavailable(format!("error trying to reach service: {reason}")),
@@ -104,41 +104,42 @@ pub(super) async fn forward_request(
         }
     })?;
     if upgrade.is_none() {
-        return Ok(convert_response(reply, &proxy_target, context, http_request));
+        return Ok(convert_response(backend_response, &proxy_target, context, http_request));
     }
-    match reply.status().as_u16() {
+    match backend_response.status().as_u16() {
         101 => {
-            let agreed = reply.headers().clone();
-            let payload = rest.take().ok_or_else(|| Status::internal("the client connection is closed"))?;
-            let joined = join(reply, payload, proxy_target.pace).await;
+            let upgrade_headers = backend_response.headers().clone();
+            let payload = unread_body.take().ok_or_else(|| Status::internal("the client connection is closed"))?;
+            let joined = join(backend_response, payload, proxy_target.bandwidth_limit).await;
             let mut response = joined.map_err(|reason| Status::internal(reason.to_string()))?;
-            copy(&agreed, &mut response);
+            copy_headers(&upgrade_headers, &mut response);
             Ok(response)
         }
         code if code >= 400 => {
-            let mut rejected = convert_response(reply, &proxy_target, context, http_request);
+            let mut error_response = convert_response(backend_response, &proxy_target, context, http_request);
             // Actix does not use chunked encoding after an upgrade request, so a body of unknown length ends with the
             // connection.
-            rejected.head_mut().no_chunking(true);
-            Ok(rejected)
+            error_response.head_mut().no_chunking(true);
+            Ok(error_response)
         }
         code => Err(Status::internal(trireme_https::Error::Answer(code).to_string())),
     }
 }
 
 /// The headers to forward.
-pub(super) fn forwarded_headers(http_request: &HttpRequest, reads: impl Fn(&str) -> bool) -> HeaderMap {
+pub(super) fn forwarded_headers(http_request: &HttpRequest, is_auth_header: impl Fn(&str) -> bool) -> HeaderMap {
     let text = |value: &actix_web::http::header::HeaderValue| value.to_str().unwrap_or_default().to_ascii_lowercase();
-    let named: Vec<String> = http_request.headers().get_all("connection").map(text).collect();
-    let named: Vec<&str> = named.iter().flat_map(|list| list.split(',')).map(str::trim).collect();
-    let ends = |name: &str| {
+    let connection_options: Vec<String> = http_request.headers().get_all("connection").map(text).collect();
+    let connection_options: Vec<&str> =
+        connection_options.iter().flat_map(|list| list.split(',')).map(str::trim).collect();
+    let is_dropped = |name: &str| {
         HOP_BY_HOP.contains(&name)
-            || named.contains(&name)
-            || IDENTITY.iter().any(|prefix| name.starts_with(prefix))
-            || reads(name)
+            || connection_options.contains(&name)
+            || IDENTITY_HEADER_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            || is_auth_header(name)
     };
     let mut headers = HeaderMap::new();
-    for (name, value) in http_request.headers().iter().filter(|(name, _)| !ends(name.as_str())) {
+    for (name, value) in http_request.headers().iter().filter(|(name, _)| !is_dropped(name.as_str())) {
         if let (Ok(name), Ok(value)) = (HeaderName::try_from(name.as_str()), HeaderValue::from_bytes(value.as_bytes()))
         {
             headers.append(name, value);
@@ -150,7 +151,7 @@ pub(super) fn forwarded_headers(http_request: &HttpRequest, reads: impl Fn(&str)
     {
         headers.insert(http::header::HOST, host);
     }
-    forget_token(&mut headers);
+    strip_token(&mut headers);
     headers
 }
 
@@ -166,42 +167,42 @@ fn has_body(http_request: &HttpRequest) -> bool {
     unannounced || headers.contains_key("transfer-encoding")
 }
 
-/// Streams the request's body. Whatever the backend does not read remains in `rest`.
-fn pump(rest: Rest) -> Body {
-    let (sender, pieces) = mpsc::channel(1);
+/// Streams the request's body. Whatever the backend does not read remains in `unread_body`.
+fn stream_body(unread_body: UnreadBody) -> Body {
+    let (sender, receiver) = mpsc::channel(1);
     // The payload is bound to this thread.
     actix_web::rt::spawn(async move {
-        let Some(mut payload) = rest.take() else { return };
+        let Some(mut payload) = unread_body.take() else { return };
         loop {
-            let piece = tokio::select! {
-                piece = payload.next() => piece,
+            let chunk = tokio::select! {
+                chunk = payload.next() => chunk,
                 () = sender.closed() => break,
             };
-            let Some(piece) = piece else { break };
-            let broken = piece.is_err();
-            let piece = piece.map(Frame::data).map_err(std::io::Error::other);
-            if sender.send(piece).await.is_err() || broken {
+            let Some(chunk) = chunk else { break };
+            let failed = chunk.is_err();
+            let chunk = chunk.map(Frame::data).map_err(std::io::Error::other);
+            if sender.send(chunk).await.is_err() || failed {
                 break;
             }
         }
-        rest.set(Some(payload));
+        unread_body.set(Some(payload));
     });
-    StreamBody::new(ReceiverStream::new(pieces)).boxed_unsync()
+    StreamBody::new(ReceiverStream::new(receiver)).boxed_unsync()
 }
 
 /// Converts the backend's response to this server's.
 fn convert_response(
-    reply: http::Response<Incoming>,
+    backend_response: http::Response<Incoming>,
     proxy_target: &ProxyTarget,
     context: &Context,
     http_request: &HttpRequest,
 ) -> HttpResponse {
-    let (mut parts, body) = reply.into_parts();
-    let moved = parts.headers.get(http::header::LOCATION).and_then(|value| value.to_str().ok()).and_then(|target| {
-        rewritten(target, &proxy_target.authority, http_request.connection_info().host(), &proxy_target.prefix)
+    let (mut parts, body) = backend_response.into_parts();
+    let location = parts.headers.get(http::header::LOCATION).and_then(|value| value.to_str().ok()).and_then(|target| {
+        rewrite_url(target, &proxy_target.authority, http_request.connection_info().host(), &proxy_target.prefix)
     });
-    if let Some(moved) = moved.and_then(|moved| HeaderValue::from_str(&moved).ok()) {
-        parts.headers.insert(http::header::LOCATION, moved);
+    if let Some(location) = location.and_then(|location| HeaderValue::from_str(&location).ok()) {
+        parts.headers.insert(http::header::LOCATION, location);
     }
     let code = StatusCode::from_u16(parts.status.as_u16()).unwrap_or(StatusCode::BAD_GATEWAY);
     let mut response = HttpResponse::build(code);
@@ -209,39 +210,39 @@ fn convert_response(
     if !parts.headers.contains_key(http::header::CACHE_CONTROL) {
         response.insert_header(("Cache-Control", "no-cache, private"));
     }
-    let page = page(&parts.headers, proxy_target, http_request);
+    let rewriter = html_rewriter(&parts.headers, proxy_target, http_request);
     let length = parts.headers.get(http::header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse().ok());
-    if let Some(length) = length.filter(|_| page.is_none()) {
+    if let Some(length) = length.filter(|_| rewriter.is_none()) {
         response.no_chunking(length);
     }
-    let pieces = BodyStream::new(body)
+    let chunks = BodyStream::new(body)
         .try_filter_map(|frame| async { Ok::<Option<Bytes>, hyper::Error>(frame.into_data().ok()) })
-        .map(|piece| piece.map_err(std::io::Error::other));
-    let mut response = match page {
+        .map(|chunk| chunk.map_err(std::io::Error::other));
+    let mut response = match rewriter {
         // `streaming` would set a content type, which only the backend knows.
-        Some(page) => response.body(actix_web::body::BodyStream::new(page.pass(pieces))),
-        None => response.body(actix_web::body::BodyStream::new(pieces)),
+        Some(rewriter) => response.body(actix_web::body::BodyStream::new(rewriter.rewrite_stream(chunks))),
+        None => response.body(actix_web::body::BodyStream::new(chunks)),
     };
-    copy(&parts.headers, &mut response);
+    copy_headers(&parts.headers, &mut response);
     response
 }
 
-/// Returns the page for a response with these headers, if its links must be rewritten for the proxy.
-fn page(headers: &HeaderMap, proxy_target: &ProxyTarget, http_request: &HttpRequest) -> Option<Page> {
+/// Returns an HTML rewriter for a response with these headers, if its links must be rewritten for the proxy.
+fn html_rewriter(headers: &HeaderMap, proxy_target: &ProxyTarget, http_request: &HttpRequest) -> Option<HtmlRewriter> {
     if proxy_target.prefix.is_empty() || http_request.method().as_str() == "HEAD" {
         return None;
     }
     let (backend, prefix) = (proxy_target.authority.clone(), proxy_target.prefix.clone());
     let host = http_request.connection_info().host().to_owned();
-    Page::of(headers, Box::new(move |link| rewritten(link, &backend, &host, &prefix)))
+    HtmlRewriter::from_headers(headers, Box::new(move |link| rewrite_url(link, &backend, &host, &prefix)))
 }
 
 /// Copies the backend's headers, except the hop-by-hop ones.
-fn copy<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
+fn copy_headers<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
     use actix_web::http::header;
-    let known: Vec<HeaderName> =
+    let missing: Vec<HeaderName> =
         from.keys().filter(|name| !to.headers().contains_key(name.as_str())).cloned().collect();
-    for name in known.iter().filter(|name| !HOP_BY_HOP.contains(&name.as_str()) && *name != "content-length") {
+    for name in missing.iter().filter(|name| !HOP_BY_HOP.contains(&name.as_str()) && *name != "content-length") {
         for value in from.get_all(name) {
             let name = header::HeaderName::from_bytes(name.as_str().as_bytes());
             if let (Ok(name), Ok(value)) = (name, header::HeaderValue::from_bytes(value.as_bytes())) {
@@ -251,20 +252,20 @@ fn copy<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
     }
 }
 
-/// Rewrites a backend's redirect to go through the proxy, if it would bypass it.
-fn rewritten(target: &str, backend: &str, host: &str, prefix: &str) -> Option<String> {
+/// Rewrites a backend's redirect or link to go through the proxy, if it would bypass it.
+fn rewrite_url(target: &str, backend: &str, host: &str, prefix: &str) -> Option<String> {
     let host_start = target.find("//").filter(|at| *at == 0 || target[..*at].ends_with(':')).map_or(0, |at| at + 2);
     let end = target[host_start..].find(['/', '?', '#']).map_or(target.len(), |at| host_start + at);
     let target_host = if host_start == 0 { "" } else { &target[host_start..end] };
     let (origin, path) = if host_start == 0 { ("", target) } else { target.split_at(end) };
-    let elsewhere = !target_host.is_empty() && target_host != backend && target_host != host;
-    if elsewhere || !path.starts_with('/') {
+    let is_external = !target_host.is_empty() && target_host != backend && target_host != host;
+    if is_external || !path.starts_with('/') {
         return None;
     }
     // Keep the origin if it is the host that the client used.
     let origin = if target_host == host { origin } else { "" };
-    let through = if path.starts_with(prefix) { "" } else { prefix };
-    Some(format!("{origin}{through}{path}"))
+    let added_prefix = if path.starts_with(prefix) { "" } else { prefix };
+    Some(format!("{origin}{added_prefix}{path}"))
 }
 
 #[cfg(test)]
@@ -275,23 +276,23 @@ mod tests {
     use super::*;
 
     #[test]
-    fn redirections_stay_behind_the_proxy() {
-        let reported = |target: &str| rewritten(target, "10.0.0.1:80", "api:6443", "/p/proxy");
-        assert_eq!(reported("/login?a=b").unwrap(), "/p/proxy/login?a=b");
-        assert_eq!(reported("http://10.0.0.1:80/login/").unwrap(), "/p/proxy/login/");
-        assert_eq!(reported("https://api:6443/login").unwrap(), "https://api:6443/p/proxy/login");
-        assert_eq!(reported("/p/proxy/login").unwrap(), "/p/proxy/login");
+    fn redirects_stay_behind_the_proxy() {
+        let rewrite = |target: &str| rewrite_url(target, "10.0.0.1:80", "api:6443", "/p/proxy");
+        assert_eq!(rewrite("/login?a=b").unwrap(), "/p/proxy/login?a=b");
+        assert_eq!(rewrite("http://10.0.0.1:80/login/").unwrap(), "/p/proxy/login/");
+        assert_eq!(rewrite("https://api:6443/login").unwrap(), "https://api:6443/p/proxy/login");
+        assert_eq!(rewrite("/p/proxy/login").unwrap(), "/p/proxy/login");
         for target in ["login", "?next", "http://example.com/login", "//example.com/", "http://10.0.0.1:80"] {
-            assert_eq!(reported(target), None, "{target}");
+            assert_eq!(rewrite(target), None, "{target}");
         }
     }
 
-    /// A DELETE's body may specify that nothing is to be deleted.
+    /// A DELETE's body may request a dry run, so it must not be dropped.
     #[test]
     fn http2_need_not_announce_a_body() {
-        for (method, has) in [(Method::DELETE, true), (Method::POST, true), (Method::GET, false)] {
+        for (method, expected) in [(Method::DELETE, true), (Method::POST, true), (Method::GET, false)] {
             let http_request = TestRequest::default().method(method.clone()).version(Version::HTTP_2).to_http_request();
-            assert_eq!(has_body(&http_request), has, "{method}");
+            assert_eq!(has_body(&http_request), expected, "{method}");
             let http_request =
                 TestRequest::default().method(method.clone()).version(Version::HTTP_11).to_http_request();
             assert!(!has_body(&http_request), "{method}");

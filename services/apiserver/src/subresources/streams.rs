@@ -12,7 +12,7 @@ use trireme_machinery::status::Status;
 use super::Subresources;
 use crate::admission::{self, Operation};
 use crate::contract::{Context, Request, RequestInfo};
-use crate::input::options::flag;
+use crate::input::options::bool_param;
 
 impl Subresources {
     /// Runs admission for a stream. Plugins see its options as an object, and the result is the admitted options.
@@ -21,7 +21,7 @@ impl Subresources {
         let kinds = self.inner.cache.kinds();
         let kind =
             kinds.by_resource(&info.group, &info.version, &info.resource).ok_or_else(Status::unknown_resource)?;
-        let mut options = options(&kind.gvk_at(&info.subresource), request)?;
+        let mut options = connect_options(&kind.gvk_at(&info.subresource), request)?;
         let mut attributes = admission::Attributes {
             context,
             kind: &kind,
@@ -43,11 +43,11 @@ impl Subresources {
 }
 
 /// Builds `PodExecOptions` and similar types from the path and query. Each type takes only the fields it has.
-fn options(gvk: &GroupVersionKind, request: &Request) -> Result<Value, Status> {
+fn connect_options(gvk: &GroupVersionKind, request: &Request) -> Result<Value, Status> {
     let kind = connect::options(gvk).ok_or_else(Status::unknown_resource)?;
     let mut options = Map::new();
     for name in ["stdin", "stdout", "stderr", "tty"] {
-        options.insert(name.to_owned(), json!(flag(request, name).unwrap_or(false)));
+        options.insert(name.to_owned(), json!(bool_param(request, name).unwrap_or(false)));
     }
     let command: Vec<&str> = request.params("command").collect();
     options.insert("command".to_owned(), json!((!command.is_empty()).then_some(command)));
@@ -60,7 +60,7 @@ fn options(gvk: &GroupVersionKind, request: &Request) -> Result<Value, Status> {
 }
 
 fn ports(request: &Request) -> Result<Vec<u16>, Status> {
-    let read = |port: &str| {
+    let parse_port = |port: &str| {
         port.parse::<u16>().map_err(|error| {
             let reason = match error.kind() {
                 IntErrorKind::PosOverflow => "value out of range",
@@ -70,7 +70,7 @@ fn ports(request: &Request) -> Result<Vec<u16>, Status> {
             Status::bad_request(format!("cannot convert to []int32: strconv.ParseUint: parsing {port}: {reason}"))
         })
     };
-    request.params("ports").flat_map(|list| list.split(',')).map(read).collect()
+    request.params("ports").flat_map(|list| list.split(',')).map(parse_port).collect()
 }
 
 /// The part of the path after the subresource; empty if there is none, not even a slash.
@@ -94,7 +94,7 @@ mod tests {
     fn options_of(kind: &str, query: &[(&str, &str)]) -> Result<Value, String> {
         let query = query.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
         let request = Request { query, ..Request::default() };
-        options(&GroupVersionKind::new("", "v1", kind), &request).map_err(|status| status.message)
+        connect_options(&GroupVersionKind::new("", "v1", kind), &request).map_err(|status| status.message)
     }
 
     #[test]
@@ -103,7 +103,7 @@ mod tests {
         let expected = json!({"apiVersion": "v1", "kind": "PodExecOptions", "command": ["ls", "-l"], "stdout": true, "container": "c"});
         assert_eq!(options_of("PodExecOptions", &query).unwrap(), expected);
         let expected = json!({"apiVersion": "v1", "kind": "PodAttachOptions", "stdout": true, "container": "c"});
-        assert_eq!(options_of("PodAttachOptions", &query).unwrap(), expected, "nothing is run there");
+        assert_eq!(options_of("PodAttachOptions", &query).unwrap(), expected, "attach takes no command");
     }
 
     /// Parsed like upstream's `Convert_Slice_string_To_Slice_int32`.

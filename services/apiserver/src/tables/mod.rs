@@ -47,7 +47,7 @@ pub(crate) fn render(
         "metadata": {},
         "columnDefinitions": columns(kind),
     });
-    // The macro would copy them.
+    // Assigned separately, because `json!` would copy the rows.
     table["rows"] = objects.into_iter().map(|object| row(kind, object, include, version, now)).collect();
     table
 }
@@ -59,13 +59,13 @@ pub(crate) fn columns(kind: &Kind) -> Vec<Value> {
 }
 
 fn column(column: &Column) -> Value {
-    let of_field = column.doc.as_ref().filter(|_| column.description.is_empty());
-    let described = of_field.and_then(|(type_name, field)| describe(type_name, Some(field)));
+    let doc_field = column.doc.as_ref().filter(|_| column.description.is_empty());
+    let description = doc_field.and_then(|(type_name, field)| describe(type_name, Some(field)));
     json!({
         "name": column.name,
         "type": column.ty,
         "format": column.format,
-        "description": described.as_deref().unwrap_or(&column.description),
+        "description": description.as_deref().unwrap_or(&column.description),
         "priority": column.priority,
     })
 }
@@ -76,7 +76,7 @@ pub(crate) fn row(kind: &Kind, object: Value, include: IncludeObject, version: &
     let mut row = json!({"cells": kind.cells(&object, now)});
     row["object"] = match include {
         IncludeObject::None => Value::Null,
-        IncludeObject::Metadata => partial(object, version),
+        IncludeObject::Metadata => partial_metadata(object, version),
         IncludeObject::Object => object,
     };
     row
@@ -84,7 +84,7 @@ pub(crate) fn row(kind: &Kind, object: Value, include: IncludeObject, version: &
 
 /// The object's metadata as a PartialObjectMetadata.
 #[must_use]
-pub(crate) fn partial(mut object: Value, version: &str) -> Value {
+pub(crate) fn partial_metadata(mut object: Value, version: &str) -> Value {
     let mut out = Map::new();
     out.insert("kind".into(), json!("PartialObjectMetadata"));
     out.insert("apiVersion".into(), json!(format!("meta.k8s.io/{version}")));
@@ -115,13 +115,13 @@ mod tests {
     fn daemon_set_metadata_omits_the_template_generation() {
         let metadata = |api_version: &str, annotations: Value| {
             let set = json!({"apiVersion": api_version, "kind": "DaemonSet", "metadata": {"annotations": annotations}});
-            partial(set, "v1")["metadata"].take()
+            partial_metadata(set, "v1")["metadata"].take()
         };
-        let counter = "deprecated.daemonset.template.generation";
-        assert_eq!(metadata("apps/v1", json!({counter: "1"})), json!({}));
-        assert_eq!(metadata("apps/v1", json!({counter: "1", "a": "b"})), json!({"annotations": {"a": "b"}}));
+        let key = "deprecated.daemonset.template.generation";
+        assert_eq!(metadata("apps/v1", json!({key: "1"})), json!({}));
+        assert_eq!(metadata("apps/v1", json!({key: "1", "a": "b"})), json!({"annotations": {"a": "b"}}));
         // A custom resource may have the same kind name. Its annotation is an ordinary one.
-        let others = json!({counter: "1"});
-        assert_eq!(metadata("apps.kruise.io/v1alpha1", others.clone()), json!({"annotations": others}));
+        let annotations = json!({key: "1"});
+        assert_eq!(metadata("apps.kruise.io/v1alpha1", annotations.clone()), json!({"annotations": annotations}));
     }
 }

@@ -17,7 +17,7 @@ pub(crate) struct Claims {
     /// The issuer.
     #[serde(default)]
     pub(crate) iss: String,
-    /// Its id.
+    /// The token ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(crate) jti: String,
     /// The objects that the token is bound to.
@@ -73,7 +73,7 @@ fn one_or_many<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>
         Many(Vec<String>),
     }
     Ok(match Audience::deserialize(deserializer)? {
-        Audience::One(one) => vec![one],
-        Audience::Many(many) => many,
+        Audience::One(audience) => vec![audience],
+        Audience::Many(audiences) => audiences,
     })
 }

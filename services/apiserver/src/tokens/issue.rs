@@ -23,9 +23,9 @@ const MIN_LIFETIME: i64 = 10 * 60;
 /// The maximum lifetime of a token.
 const MAX_LIFETIME: i64 = 1 << 32;
 /// The lifetime that a Pod's projected token volume requests, which identifies such tokens.
-const PROJECTED: i64 = 3607;
+const PROJECTED_LIFETIME: i64 = 3607;
 /// The lifetime that such a token gets instead, for clients that never reload it.
-const EXTENDED: i64 = 365 * 24 * 3600;
+const EXTENDED_LIFETIME: i64 = 365 * 24 * 3600;
 
 /// Issues tokens.
 pub(crate) struct Issuer {
@@ -56,7 +56,7 @@ pub(crate) struct IssuerSettings {
 }
 
 impl Issuer {
-    /// An issuer over these objects. `None` if the registry lacks one of its kinds.
+    /// Creates an issuer. Returns `None` if the registry lacks a required kind.
     #[must_use]
     pub(crate) fn new(objects: Arc<dyn Objects>, registry: &Registry, settings: IssuerSettings) -> Option<Self> {
         let core = |plural| registry.by_resource("", "v1", plural);
@@ -83,16 +83,17 @@ impl Issuer {
         request: &mut Value,
     ) -> Result<Arc<Stored>, Status> {
         let kind = GroupVersionKind::new("authentication.k8s.io", "v1", "TokenRequest");
-        let same = |what: &str, has: &str, wanted: &str| {
-            if has.is_empty() || has == wanted {
+        let check_matches = |field_name: &str, actual: &str, expected: &str| {
+            if actual.is_empty() || actual == expected {
                 return Ok(());
             }
-            let path = Path::new("metadata").child(what);
-            let error = field::invalid(&path, has, format!("must match the service account {what} if specified"));
+            let path = Path::new("metadata").child(field_name);
+            let error =
+                field::invalid(&path, actual, format!("must match the service account {field_name} if specified"));
             Err(Status::invalid(&kind, name, vec![error]))
         };
-        same("name", meta::name(request), name)?;
-        same("namespace", meta::namespace(request), namespace)?;
+        check_matches("name", meta::name(request), name)?;
+        check_matches("namespace", meta::namespace(request), namespace)?;
         let account = self.objects.get(&self.accounts, namespace, name).await?;
         let requested_uid = meta::uid(request).to_owned();
         if !requested_uid.is_empty() && requested_uid != *account.uid {
@@ -143,15 +144,15 @@ impl Issuer {
 
         let mut binding = self.bind(account, &request["spec"]["boundObjectRef"]).await?;
         let now = context.now.as_second();
-        let mut ends = now.saturating_add(lifetime);
+        let mut expires_at = now.saturating_add(lifetime);
         let for_api_server = audiences.iter().any(|audience| self.audiences.contains(audience));
-        if self.extend && binding.pod.is_some() && lifetime == PROJECTED && for_api_server {
-            binding.warnafter = Some(ends);
-            ends = now.saturating_add(EXTENDED);
+        if self.extend && binding.pod.is_some() && lifetime == PROJECTED_LIFETIME && for_api_server {
+            binding.warnafter = Some(expires_at);
+            expires_at = now.saturating_add(EXTENDED_LIFETIME);
         }
         let claims = Claims {
             aud: audiences,
-            exp: ends,
+            exp: expires_at,
             iat: now,
             iss: self.issuer.clone(),
             jti: Uuid::new_v4().to_string(),
@@ -163,19 +164,22 @@ impl Issuer {
         let token = jwt::encode(&claims, &self.key)
             .map_err(|reason| Status::internal(format!("failed to generate token: {reason}")))?;
 
-        let until = jiff::Timestamp::from_second(now.saturating_add(lifetime)).unwrap_or(context.now);
+        let expiration = jiff::Timestamp::from_second(now.saturating_add(lifetime)).unwrap_or(context.now);
         request["spec"]["expirationSeconds"] = json!(lifetime);
         if request["spec"].get("boundObjectRef").is_none() {
             request["spec"]["boundObjectRef"] = Value::Null;
         }
-        request["status"] = json!({"token": token, "expirationTimestamp": time::format(until)});
+        request["status"] = json!({"token": token, "expirationTimestamp": time::format(expiration)});
         Ok(request)
     }
 
     /// Resolves the objects that a token of `account` is bound to.
     async fn bind(&self, account: &Stored, reference: &Value) -> Result<Binding, Status> {
-        let mut binding =
-            Binding { namespace: account.namespace.to_string(), serviceaccount: refer(account), ..Binding::default() };
+        let mut binding = Binding {
+            namespace: account.namespace.to_string(),
+            serviceaccount: reference_to(account),
+            ..Binding::default()
+        };
         if reference.is_null() {
             return Ok(binding);
         }
@@ -192,21 +196,21 @@ impl Issuer {
                     )));
                 }
                 if let Some(node) = value["spec"]["nodeName"].as_str().filter(|node| !node.is_empty()) {
-                    let known = self.objects.reader().get(&self.nodes, "", node);
-                    let unknown = Reference { name: node.to_owned(), uid: String::new() };
-                    binding.node = Some(known.map_or(unknown, |node| refer(&node)));
+                    let cached = self.objects.reader().get(&self.nodes, "", node);
+                    let name_only = Reference { name: node.to_owned(), uid: String::new() };
+                    binding.node = Some(cached.map_or(name_only, |node| reference_to(&node)));
                 }
-                binding.pod = Some(refer(&pod));
+                binding.pod = Some(reference_to(&pod));
                 pod
             }
             ("v1" | "", "Secret") => {
                 let secret = self.objects.get(&self.secrets, &account.namespace, name).await?;
-                binding.secret = Some(refer(&secret));
+                binding.secret = Some(reference_to(&secret));
                 secret
             }
             ("v1" | "", "Node") => {
                 let node = self.objects.get(&self.nodes, "", name).await?;
-                binding.node = Some(refer(&node));
+                binding.node = Some(reference_to(&node));
                 node
             }
             _ => {
@@ -214,10 +218,10 @@ impl Issuer {
                 return Err(Status::bad_request(format!("cannot bind token to object of type {kind}")));
             }
         };
-        let wanted = text("uid");
-        if !wanted.is_empty() && wanted != &*bound.uid {
+        let requested_uid = text("uid");
+        if !requested_uid.is_empty() && requested_uid != &*bound.uid {
             let reason = format!(
-                "the UID in the bound object reference ({wanted}) does not match the UID in record. \
+                "the UID in the bound object reference ({requested_uid}) does not match the UID in record. \
                  The object might have been deleted and then recreated"
             );
             return Err(Status::conflict(&GroupResource::new("", kind), name, reason));
@@ -231,6 +235,6 @@ fn lifetime(request: &Value) -> i64 {
     request["spec"]["expirationSeconds"].as_i64().unwrap_or(3600)
 }
 
-fn refer(stored: &Stored) -> Reference {
+fn reference_to(stored: &Stored) -> Reference {
     Reference { name: stored.name.to_string(), uid: stored.uid.to_string() }
 }

@@ -1,7 +1,7 @@
 //! Signs and verifies JSON Web Tokens with `jsonwebtoken`.
 //!
-//! Callers validate the claims, and the header is read leniently here, because rejections must have upstream's messages.
-//! Those name, for example, an algorithm that `jsonwebtoken` cannot represent.
+//! Callers validate the claims, and the header is read leniently here, because rejections must have upstream's
+//! messages. Those name, for example, an algorithm that `jsonwebtoken` cannot represent.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -34,15 +34,15 @@ pub(crate) fn encode(claims: &impl Serialize, key: &SigningKey) -> Result<String
 }
 
 /// Returns the claims without verifying them.
-pub(crate) fn peek<T: DeserializeOwned>(token: &str) -> Option<T> {
+pub(crate) fn decode_unverified<T: DeserializeOwned>(token: &str) -> Option<T> {
     jsonwebtoken::dangerous::insecure_decode_claims(token).ok()
 }
 
 /// A parsed token whose signature has not been verified.
-pub(crate) struct Signed<'t> {
+pub(crate) struct UnverifiedToken<'t> {
     /// The signature algorithm.
     pub(crate) algorithm: String,
-    /// The key that signed it; empty if it names none.
+    /// The ID of the signing key; empty if the header has none.
     pub(crate) key_id: String,
     /// The signed part.
     message: &'t str,
@@ -51,16 +51,16 @@ pub(crate) struct Signed<'t> {
     claims: &'t str,
 }
 
-impl<'t> Signed<'t> {
+impl<'t> UnverifiedToken<'t> {
     /// Parses a token.
-    pub(crate) fn read(token: &'t str) -> Result<Self, String> {
+    pub(crate) fn parse(token: &'t str) -> Result<Self, String> {
         let (message, signature) = token.rsplit_once('.').ok_or("not a signed token")?;
         let (header, claims) = message.split_once('.').ok_or("not a signed token")?;
-        let header: Header = part(header).ok_or("the token's header can't be read")?;
+        let header: Header = decode_segment(header).ok_or("malformed token header")?;
         if header.crit.as_ref().is_some_and(|names| !names.is_empty()) {
-            return Err("the token needs an extension that is not supported".into());
+            return Err("the token requires an unsupported extension".into());
         }
-        URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token's signature can't be read")?;
+        URL_SAFE_NO_PAD.decode(signature).map_err(|_| "malformed token signature")?;
         Ok(Self { algorithm: header.alg, key_id: header.kid, message, signature, claims })
     }
 
@@ -69,32 +69,32 @@ impl<'t> Signed<'t> {
         verify(&self.algorithm, self.message, self.signature, key)
     }
 
-    /// Its claims.
+    /// Parses the claims.
     pub(crate) fn claims<T: DeserializeOwned>(&self) -> Result<T, String> {
-        part(self.claims).ok_or_else(|| "the token's claims can't be read".into())
+        decode_segment(self.claims).ok_or_else(|| "malformed token claims".into())
     }
 }
 
 /// The claims of a token that one of `keys` signed.
 pub(crate) fn decode<T: DeserializeOwned>(token: &str, keys: &[VerifyingKey]) -> Result<T, String> {
-    let signed = Signed::read(token)?;
-    let candidates = keys.iter().filter(|key| key.algorithm.name() == signed.algorithm);
-    // A key id only saves work: without one every key is tried.
-    let mut candidates = candidates.filter(|key| signed.key_id.is_empty() || key.id == signed.key_id);
-    if !candidates.any(|key| signed.is_signed_by(&key.decoding())) {
+    let unverified = UnverifiedToken::parse(token)?;
+    let candidates = keys.iter().filter(|key| key.algorithm.name() == unverified.algorithm);
+    // The key ID is only an optimization: without one, every key is tried.
+    let mut candidates = candidates.filter(|key| unverified.key_id.is_empty() || key.id == unverified.key_id);
+    if !candidates.any(|key| unverified.is_signed_by(&key.decoding_key())) {
         return Err("invalid signature, no keys found".into());
     }
-    signed.claims()
+    unverified.claims()
 }
 
-/// Whether a signature, in base64, is the key's over `message`.
+/// Whether `signature`, in base64, is a valid signature of `message` by `key`.
 pub(crate) fn verify(algorithm: &str, message: &str, signature: &str, key: &DecodingKey) -> bool {
     ring_provider::install();
     let Ok(algorithm) = algorithm.parse() else { return false };
     jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
 }
 
-fn part<T: DeserializeOwned>(encoded: &str) -> Option<T> {
+fn decode_segment<T: DeserializeOwned>(encoded: &str) -> Option<T> {
     serde_json::from_slice(&URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
 }
 
@@ -119,14 +119,14 @@ mod tests {
     /// An ES256 and an RS256 token with the header of earlier releases and of Kubernetes, signed with `openssl dgst`.
     #[test]
     fn existing_tokens_verify_and_new_ones_have_the_same_header() {
-        let signed: [Value; 2] = serde_json::from_str(include_str!("signed.json")).unwrap();
-        for signed in signed {
-            let keys = VerifyingKey::all_from_pem(signed["publicKey"].as_str().unwrap().as_bytes()).unwrap();
-            assert_eq!(decode::<Value>(signed["token"].as_str().unwrap(), &keys), Ok(json!({"sub": "a"})));
+        let fixtures: [Value; 2] = serde_json::from_str(include_str!("signed.json")).unwrap();
+        for fixture in fixtures {
+            let keys = VerifyingKey::all_from_pem(fixture["publicKey"].as_str().unwrap().as_bytes()).unwrap();
+            assert_eq!(decode::<Value>(fixture["token"].as_str().unwrap(), &keys), Ok(json!({"sub": "a"})));
         }
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let token = encode(&json!({}), &key).unwrap();
-        let header = part::<Value>(token.split('.').next().unwrap());
+        let header = decode_segment::<Value>(token.split('.').next().unwrap());
         assert_eq!(header, Some(json!({"alg": "ES256", "kid": key.verifying().id})));
     }
 
@@ -134,7 +134,7 @@ mod tests {
     fn rejects_unknown_critical_headers() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
         let keys = [key.verifying().clone()];
-        let signed = |crit: Value| {
+        let token_with_crit = |crit: Value| {
             let header = json!({"alg": key.verifying().algorithm.name(), "crit": crit}).to_string();
             let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode("{}"));
             ring_provider::install();
@@ -142,8 +142,8 @@ mod tests {
                 jsonwebtoken::crypto::sign(message.as_bytes(), key.private(), jsonwebtoken::Algorithm::ES256);
             format!("{message}.{}", signature.unwrap())
         };
-        assert!(decode::<Value>(&signed(json!(["exp2"])), &keys).is_err());
-        assert!(decode::<Value>(&signed(json!("exp2")), &keys).is_err());
-        assert!(decode::<Value>(&signed(Value::Null), &keys).is_ok());
+        assert!(decode::<Value>(&token_with_crit(json!(["exp2"])), &keys).is_err());
+        assert!(decode::<Value>(&token_with_crit(json!("exp2")), &keys).is_err());
+        assert!(decode::<Value>(&token_with_crit(Value::Null), &keys).is_ok());
     }
 }

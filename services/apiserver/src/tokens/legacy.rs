@@ -24,7 +24,7 @@ pub(super) struct LegacyClaims {
 
 /// Whether the token has the legacy format. This verifies nothing.
 pub(super) fn is_legacy(token: &str) -> bool {
-    jwt::peek::<LegacyClaims>(token).is_some_and(|claims| claims.iss == ISSUER)
+    jwt::decode_unverified::<LegacyClaims>(token).is_some_and(|claims| claims.iss == ISSUER)
 }
 
 impl From<LegacyClaims> for Claims {

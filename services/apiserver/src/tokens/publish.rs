@@ -1,11 +1,11 @@
-//! `/.well-known/openid-configuration` and `/openid/v1/jwks`, with which others verify the tokens.
+//! `/.well-known/openid-configuration` and `/openid/v1/jwks`, which external systems use to verify tokens.
 
 use serde_json::{Value, json};
 
 use super::flags::verifying_keys;
 use super::keys::VerifyingKey;
 use crate::config::Config;
-use crate::contract::{Body, Documents, Page, RawResponse, Request};
+use crate::contract::{Body, DocumentResponse, Documents, RawResponse, Request};
 
 /// Where the keys are served.
 const JWKS_PATH: &str = "/openid/v1/jwks";
@@ -21,13 +21,12 @@ pub(crate) struct OpenId {
 }
 
 impl OpenId {
-    /// Builds the documents for the keys in the flags. `address` is where they are served, unless the flags specify
-    /// that.
+    /// Builds the documents for the keys in the flags. The JWKS URI defaults to one at `address`.
     #[must_use]
     pub(crate) fn new(config: &Config, address: &str) -> Self {
         let keys = verifying_keys(config).ok().filter(|keys| !keys.is_empty());
-        let given = config.service_account_jwks_uri.clone().filter(|uri| !uri.is_empty());
-        let uri = given.unwrap_or_else(|| format!("https://{address}{JWKS_PATH}"));
+        let configured_uri = config.service_account_jwks_uri.clone().filter(|uri| !uri.is_empty());
+        let uri = configured_uri.unwrap_or_else(|| format!("https://{address}{JWKS_PATH}"));
         let issuer = config.service_account_issuer.first();
         let configuration =
             issuer.zip(keys.as_ref()).map(|(issuer, keys)| configuration(issuer, &uri, keys).to_string());
@@ -36,13 +35,13 @@ impl OpenId {
 }
 
 impl Documents for OpenId {
-    fn handle(&self, request: &Request) -> Option<Page> {
+    fn handle(&self, request: &Request) -> Option<DocumentResponse> {
         let (content_type, text) = match request.info.path.as_str() {
             CONFIGURATION_PATH => ("application/json", self.configuration.as_ref()?),
             JWKS_PATH => (JWKS_TYPE, self.keys.as_ref()?),
             _ => return None,
         };
-        Some(Page::Raw(RawResponse {
+        Some(DocumentResponse::Raw(RawResponse {
             code: 200,
             content_type: content_type.to_owned(),
             headers: vec![("Cache-Control".to_owned(), "public, max-age=3600".to_owned())],

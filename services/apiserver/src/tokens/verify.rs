@@ -11,16 +11,16 @@ use super::claims::{Claims, Reference};
 use super::jwt;
 use super::keys::VerifyingKey;
 use super::legacy::{self, LegacyClaims};
-use crate::contract::credentials::INVALID;
+use crate::contract::credentials::INVALID_TOKEN;
 use crate::contract::user::{extra, quoted_list, service_account_groups, service_account_name};
 use crate::contract::{Authenticated, Reader, UserInfo};
 use crate::lookup_cache::LookupCache;
 
 /// The allowed clock skew, and how long a token stays valid while its object is being deleted.
-const LEEWAY: i64 = 60;
+const LEEWAY_SECONDS: i64 = 60;
 
 /// The maximum number of cached tokens with a verified signature. Components use a token for an hour.
-const MAX_CACHED: usize = 4096;
+const MAX_CACHED_TOKENS: usize = 4096;
 
 /// Verifies service account tokens against keys and the watch cache.
 pub(crate) struct ServiceAccountTokens {
@@ -33,7 +33,7 @@ pub(crate) struct ServiceAccountTokens {
     secrets: Arc<Kind>,
     nodes: Arc<Kind>,
     /// Claims by token digest. A signature stays valid; everything else is checked on each use.
-    signed: LookupCache<Arc<Claims>>,
+    verified: LookupCache<Arc<Claims>>,
 }
 
 impl ServiceAccountTokens {
@@ -56,43 +56,44 @@ impl ServiceAccountTokens {
             pods: core("pods")?,
             secrets: core("secrets")?,
             nodes: core("nodes")?,
-            signed: LookupCache::new(MAX_CACHED),
+            verified: LookupCache::new(MAX_CACHED_TOKENS),
         })
     }
 
-    /// Authenticates a token for one of the `wanted` audiences (if empty, the API server's own).
-    pub(crate) fn authenticate(&self, token: &str, wanted: &[String]) -> Result<Authenticated, String> {
-        self.authenticate_at(token, wanted, jiff::Timestamp::now().as_second())
+    /// Authenticates a token for one of the `requested` audiences (if empty, the API server's own).
+    pub(crate) fn authenticate(&self, token: &str, requested: &[String]) -> Result<Authenticated, String> {
+        self.authenticate_at(token, requested, jiff::Timestamp::now().as_second())
     }
 
-    fn authenticate_at(&self, token: &str, wanted: &[String], now: i64) -> Result<Authenticated, String> {
-        let claims = match self.signed(token) {
-            Err(_) if legacy::is_legacy(token) => return self.authenticate_legacy(token, wanted, now),
+    fn authenticate_at(&self, token: &str, requested: &[String], now: i64) -> Result<Authenticated, String> {
+        let claims = match self.verified_claims(token) {
+            Err(_) if legacy::is_legacy(token) => return self.authenticate_legacy(token, requested, now),
             other => other?,
         };
-        let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
-        let audiences: Vec<String> = wanted.iter().filter(|audience| claims.aud.contains(audience)).cloned().collect();
+        let requested = if requested.is_empty() { &self.audiences } else { requested };
+        let audiences: Vec<String> =
+            requested.iter().filter(|audience| claims.aud.contains(audience)).cloned().collect();
         if audiences.is_empty() {
-            let (have, want) = (quoted_list(&claims.aud), quoted_list(wanted));
+            let (have, want) = (quoted_list(&claims.aud), quoted_list(requested));
             return Err(format!("token audiences {have} is invalid for the target audiences {want}"));
         }
-        if claims.exp + LEEWAY < now {
+        if claims.exp + LEEWAY_SECONDS < now {
             return Err("service account token has expired".into());
         }
-        if claims.nbf - LEEWAY > now {
+        if claims.nbf - LEEWAY_SECONDS > now {
             return Err("service account token is not valid yet".into());
         }
-        self.check_bound(&claims, now)?;
-        Ok(Authenticated { user: user(&claims)?, audiences })
+        self.check_bound_objects(&claims, now)?;
+        Ok(Authenticated { user: user_info(&claims)?, audiences })
     }
 
     /// A legacy token is valid for the API server's own audiences, for as long as its Secret holds it.
-    fn authenticate_legacy(&self, token: &str, wanted: &[String], now: i64) -> Result<Authenticated, String> {
+    fn authenticate_legacy(&self, token: &str, requested: &[String], now: i64) -> Result<Authenticated, String> {
         let legacy = jwt::decode::<LegacyClaims>(token, &self.keys)?;
-        let wanted = if wanted.is_empty() { &self.audiences } else { wanted };
-        let audiences: Vec<String> = wanted.iter().filter(|name| self.audiences.contains(name)).cloned().collect();
+        let requested = if requested.is_empty() { &self.audiences } else { requested };
+        let audiences: Vec<String> = requested.iter().filter(|name| self.audiences.contains(name)).cloned().collect();
         if audiences.is_empty() {
-            let (have, want) = (quoted_list(&self.audiences), quoted_list(wanted));
+            let (have, want) = (quoted_list(&self.audiences), quoted_list(requested));
             return Err(format!("token audiences {have} is invalid for the target audiences {want}"));
         }
         let secret = self.reader.get(&self.secrets, &legacy.namespace, &legacy.secret);
@@ -104,74 +105,76 @@ impl ServiceAccountTokens {
             return Err("Token does not match server's copy".into());
         }
         let claims = Claims::from(legacy);
-        self.check_bound(&claims, now)?;
-        Ok(Authenticated { user: user(&claims)?, audiences })
+        self.check_bound_objects(&claims, now)?;
+        Ok(Authenticated { user: user_info(&claims)?, audiences })
     }
 
     /// Returns the claims of a token that this cluster issued.
-    fn signed(&self, token: &str) -> Result<Arc<Claims>, String> {
+    fn verified_claims(&self, token: &str) -> Result<Arc<Claims>, String> {
         let digest: [u8; 32] = Sha256::digest(token).into();
-        if let Some(claims) = self.signed.get(&digest) {
+        if let Some(claims) = self.verified.get(&digest) {
             return Ok(claims);
         }
-        let issuer = jwt::peek::<Claims>(token).map(|claims| claims.iss);
+        let issuer = jwt::decode_unverified::<Claims>(token).map(|claims| claims.iss);
         if !issuer.is_some_and(|issuer| self.issuers.contains(&issuer)) {
-            return Err(INVALID.into());
+            return Err(INVALID_TOKEN.into());
         }
         let claims = Arc::new(jwt::decode::<Claims>(token, &self.keys)?);
-        self.signed.keep(digest, claims.clone());
+        self.verified.put_without_ttl(digest, claims.clone());
         Ok(claims)
     }
 
     /// Checks that every object the token is bound to still exists and is the same as when it was issued.
-    fn check_bound(&self, claims: &Claims, now: i64) -> Result<(), String> {
-        let bound = &claims.kubernetes;
-        let account = &bound.serviceaccount;
-        self.check_object(&self.accounts, &bound.namespace, account, now).map_err(|reason| match reason {
-            Gone::Missing => format!("serviceaccount \"{}\" not found", account.name),
-            Gone::Replaced(uid) => format!("service account UID ({uid}) does not match claim ({})", account.uid),
-            Gone::Deleted => format!("service account {}/{} has been deleted", bound.namespace, account.name),
-        })?;
-        let invalidated = |what: &str, reference: &Reference, reason| match reason {
-            Gone::Replaced(uid) => {
-                format!("{what} UID ({uid}) does not match service account {what} ref claim ({})", reference.uid)
+    fn check_bound_objects(&self, claims: &Claims, now: i64) -> Result<(), String> {
+        let binding = &claims.kubernetes;
+        let account = &binding.serviceaccount;
+        self.check_object(&self.accounts, &binding.namespace, account, now).map_err(|reason| match reason {
+            BindingError::Missing => format!("serviceaccount \"{}\" not found", account.name),
+            BindingError::Replaced(uid) => {
+                format!("service account UID ({uid}) does not match claim ({})", account.uid)
             }
-            Gone::Missing | Gone::Deleted => "service account token has been invalidated".to_owned(),
+            BindingError::Deleted => format!("service account {}/{} has been deleted", binding.namespace, account.name),
+        })?;
+        let invalidated = |kind: &str, reference: &Reference, reason| match reason {
+            BindingError::Replaced(uid) => {
+                format!("{kind} UID ({uid}) does not match service account {kind} ref claim ({})", reference.uid)
+            }
+            BindingError::Missing | BindingError::Deleted => "service account token has been invalidated".to_owned(),
         };
-        if let Some(secret) = &bound.secret {
-            let found = self.check_object(&self.secrets, &bound.namespace, secret, now);
+        if let Some(secret) = &binding.secret {
+            let found = self.check_object(&self.secrets, &binding.namespace, secret, now);
             found.map_err(|reason| invalidated("secret", secret, reason))?;
         }
-        if let Some(pod) = &bound.pod {
-            self.check_object(&self.pods, &bound.namespace, pod, now)
+        if let Some(pod) = &binding.pod {
+            self.check_object(&self.pods, &binding.namespace, pod, now)
                 .map_err(|reason| invalidated("pod", pod, reason))?;
-        } else if let Some(node) = &bound.node {
+        } else if let Some(node) = &binding.node {
             self.check_object(&self.nodes, "", node, now).map_err(|reason| invalidated("node", node, reason))?;
         }
         Ok(())
     }
 
-    fn check_object(&self, kind: &Kind, namespace: &str, reference: &Reference, now: i64) -> Result<(), Gone> {
-        let stored = self.reader.get(kind, namespace, &reference.name).ok_or(Gone::Missing)?;
+    fn check_object(&self, kind: &Kind, namespace: &str, reference: &Reference, now: i64) -> Result<(), BindingError> {
+        let stored = self.reader.get(kind, namespace, &reference.name).ok_or(BindingError::Missing)?;
         if *stored.uid != *reference.uid {
-            return Err(Gone::Replaced(stored.uid.to_string()));
+            return Err(BindingError::Replaced(stored.uid.to_string()));
         }
         match stored.summary().deletion_timestamp {
-            Some(deleted) if deleted.as_second() < now - LEEWAY => Err(Gone::Deleted),
+            Some(deleted) if deleted.as_second() < now - LEEWAY_SECONDS => Err(BindingError::Deleted),
             _ => Ok(()),
         }
     }
 }
 
-enum Gone {
+enum BindingError {
     Missing,
     Replaced(String),
     Deleted,
 }
 
-fn user(claims: &Claims) -> Result<UserInfo, String> {
-    let bound = &claims.kubernetes;
-    let (namespace, account) = (&bound.namespace, &bound.serviceaccount);
+fn user_info(claims: &Claims) -> Result<UserInfo, String> {
+    let binding = &claims.kubernetes;
+    let (namespace, account) = (&binding.namespace, &binding.serviceaccount);
     let name = service_account_name(namespace, &account.name);
     if name != claims.sub {
         return Err("service account name claim does not match the subject".into());
@@ -182,11 +185,11 @@ fn user(claims: &Claims) -> Result<UserInfo, String> {
     if !claims.jti.is_empty() {
         add(extra::CREDENTIAL_ID, format!("JTI={}", claims.jti));
     }
-    if let Some(pod) = &bound.pod {
+    if let Some(pod) = &binding.pod {
         add(extra::POD_NAME, pod.name.clone());
         add(extra::POD_UID, pod.uid.clone());
     }
-    if let Some(node) = &bound.node {
+    if let Some(node) = &binding.node {
         add(extra::NODE_NAME, node.name.clone());
         if !node.uid.is_empty() {
             add(extra::NODE_UID, node.uid.clone());
@@ -211,10 +214,10 @@ mod tests {
     #[test]
     fn cached_token_is_revalidated_each_time() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
-        let objects = Objects::of([account("u1")]);
-        let (keys, ours) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
+        let objects = Objects::new([account("u1")]);
+        let (keys, issuers) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
         let verifier =
-            ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, ours.clone(), ours).unwrap();
+            ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, issuers.clone(), issuers).unwrap();
         let claims = json!({
             "iss": "us", "aud": ["us"], "exp": 2000, "nbf": 1000, "sub": "system:serviceaccount:ns:sa",
             "kubernetes.io": {"namespace": "ns", "serviceaccount": {"name": "sa", "uid": "u1"}},
@@ -232,12 +235,12 @@ mod tests {
     }
 
     #[test]
-    fn a_legacy_token_is_valid_only_while_its_secret_holds_it() {
+    fn legacy_token_is_valid_only_while_its_secret_holds_it() {
         let key = SigningKey::from_pem(pem_key().as_bytes()).unwrap();
-        let objects = Objects::of([account("u1")]);
-        let (keys, ours) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
+        let objects = Objects::new([account("u1")]);
+        let (keys, issuers) = (vec![key.verifying().clone()], vec!["us".to_owned()]);
         let verifier =
-            ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, ours.clone(), ours).unwrap();
+            ServiceAccountTokens::new(objects.clone(), Registry::builtin(), keys, issuers.clone(), issuers).unwrap();
         let claims = json!({
             "iss": "kubernetes/serviceaccount", "sub": "system:serviceaccount:ns:sa",
             "kubernetes.io/serviceaccount/namespace": "ns", "kubernetes.io/serviceaccount/secret.name": "s",

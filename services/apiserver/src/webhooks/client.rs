@@ -1,4 +1,4 @@
-//! A POST of JSON to a webhook.
+//! Posts JSON to webhooks.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +34,7 @@ const MAX_CLIENTS: usize = 200;
 /// The user agent sent to webhooks.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("kube-apiserver-admission");
 
-type Http = Client<HttpsConnector, Full<Bytes>>;
+type HttpClient = Client<HttpsConnector, Full<Bytes>>;
 
 /// Calls webhooks. Cheap to clone.
 #[derive(Clone)]
@@ -42,19 +42,19 @@ pub(crate) struct Clients {
     reader: Arc<dyn Reader>,
     identities: Arc<Identities>,
     /// One client per target and credentials, since they differ in trusted CAs and client identity.
-    known: Arc<LookupCache<Http, (Target, ClientCredentials)>>,
+    cached: Arc<LookupCache<HttpClient, (Target, ClientCredentials)>>,
 }
 
 /// Why a call failed.
 #[derive(Debug)]
-pub(super) struct Failure {
+pub(super) struct CallError {
     /// The message, in Kubernetes' wording.
     pub(super) reason: String,
     /// Whether a retry may succeed.
     pub(super) retryable: bool,
 }
 
-impl From<String> for Failure {
+impl From<String> for CallError {
     fn from(reason: String) -> Self {
         Self { reason, retryable: false }
     }
@@ -66,17 +66,17 @@ impl Clients {
     /// Creates clients that resolve Service endpoints from the cache.
     #[must_use]
     pub(crate) fn new(reader: Arc<dyn Reader>) -> Self {
-        Self { reader, identities: Arc::default(), known: Arc::new(LookupCache::new(MAX_CLIENTS)) }
+        Self { reader, identities: Arc::default(), cached: Arc::new(LookupCache::new(MAX_CLIENTS)) }
     }
 
     /// Returns clients that present these credentials. Without them, calls are anonymous.
     #[must_use]
-    pub(crate) fn identified(&self, identities: Identities) -> Self {
+    pub(crate) fn with_identities(&self, identities: Identities) -> Self {
         Self { identities: Arc::new(identities), ..self.clone() }
     }
 
-    /// Posts a body and parses the response, or returns an error message. If `include_timeout` is set, the URL includes the
-    /// timeout.
+    /// Posts a body and parses the response, or returns an error message. If `include_timeout` is set, the URL includes
+    /// the timeout.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         target: &Target,
@@ -84,7 +84,7 @@ impl Clients {
         deadline: Instant,
         include_timeout: bool,
     ) -> Result<T, String> {
-        let body = self.post_raw(target, body, deadline, include_timeout).await.map_err(|failure| failure.reason)?;
+        let body = self.post_raw(target, body, deadline, include_timeout).await.map_err(|error| error.reason)?;
         deep::from_slice(&body).map_err(|error| format!("couldn't get version/kind; json parse error: {error}"))
     }
 
@@ -95,20 +95,23 @@ impl Clients {
         body: Bytes,
         deadline: Instant,
         include_timeout: bool,
-    ) -> Result<Bytes, Failure> {
+    ) -> Result<Bytes, CallError> {
         let seconds = deadline.saturating_duration_since(Instant::now()).as_secs_f64().ceil();
         let query = if include_timeout && seconds > 0.0 { format!("?timeout={seconds}s") } else { String::new() };
         let url = format!("{}{}{query}", target.origin, target.path);
-        let failed = |failure: Failure| Failure { reason: format!("Post \"{url}\": {}", failure.reason), ..failure };
+        let with_url = |error: CallError| CallError { reason: format!("Post \"{url}\": {}", error.reason), ..error };
         let exchange = self.exchange(target, &query, body);
         let (head, body) = match timeout_at(deadline, exchange).await {
-            Ok(responded) => responded.map_err(failed)?,
-            Err(_) => return Err(failed("context deadline exceeded".to_owned().into())),
+            Ok(result) => result.map_err(with_url)?,
+            Err(_) => return Err(with_url("context deadline exceeded".to_owned().into())),
         };
         if head.status.is_success() {
             return Ok(body);
         }
-        let is_text = head.headers.get(header::CONTENT_TYPE).is_none_or(|kind| kind.as_bytes().starts_with(b"text/"));
+        let is_text = head
+            .headers
+            .get(header::CONTENT_TYPE)
+            .is_none_or(|content_type| content_type.as_bytes().starts_with(b"text/"));
         let text =
             if is_text { String::from_utf8_lossy(&body[..body.len().min(MAX_ERROR_BYTES)]) } else { "unknown".into() };
         let status = Status::generic(head.status.as_u16(), "POST", &GroupResource::new("", ""), "", text.trim());
@@ -117,13 +120,13 @@ impl Clients {
                 head.status,
                 StatusCode::TOO_MANY_REQUESTS | StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT
             );
-        Err(Failure { reason: status.message, retryable })
+        Err(CallError { reason: status.message, retryable })
     }
 
-    async fn exchange(&self, target: &Target, query: &str, body: Bytes) -> Result<(response::Parts, Bytes), Failure> {
+    async fn exchange(&self, target: &Target, query: &str, body: Bytes) -> Result<(response::Parts, Bytes), CallError> {
         let origin = match &target.service {
             Some(service) => {
-                let (host, port) = service.locate(&*self.reader).map_err(|status| status.message)?;
+                let (host, port) = service.resolve(&*self.reader).map_err(|status| status.message)?;
                 format!("https://{}", authority(&host, port))
             }
             None => target.origin.clone(),
@@ -146,37 +149,38 @@ impl Clients {
         let address = match request.uri().port() {
             Some(_) => request.uri().authority().map(ToString::to_string).unwrap_or_default(),
             None => {
-                let port = if target.connection.plain { 80 } else { 443 };
+                let port = if target.connection.plaintext { 80 } else { 443 };
                 format!("{}:{port}", request.uri().host().unwrap_or_default())
             }
         };
-        let broken = |error: &(dyn std::error::Error + 'static)| Failure {
-            reason: errors::reason(error, &address),
+        let transport_error = |error: &(dyn std::error::Error + 'static)| CallError {
+            reason: errors::describe(error, &address),
             retryable: errors::is_reset(error),
         };
-        let response = self.client(target, credentials)?.request(request).await.map_err(|error| broken(&error))?;
+        let response =
+            self.client(target, credentials)?.request(request).await.map_err(|error| transport_error(&error))?;
         let (head, body) = response.into_parts();
-        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| broken(&*error))?;
+        let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await.map_err(|error| transport_error(&*error))?;
         Ok((head, body.to_bytes()))
     }
 
-    fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<Http, String> {
+    fn client(&self, target: &Target, credentials: ClientCredentials) -> Result<HttpClient, String> {
         let key = (target.clone(), credentials);
-        if let Some(known) = self.known.get(&key) {
-            return Ok(known);
+        if let Some(cached) = self.cached.get(&key) {
+            return Ok(cached);
         }
         let connection = &target.connection;
-        let verifier = if connection.unverified { any_server() } else { trust::verifier(&target.authorities)? };
-        let own = key.1.certificate.as_ref().map(|(certificate, key)| Identity::from_pem(certificate, key));
-        let own = own.transpose().map_err(|error| error.to_string())?;
-        let tls = client_config_with(verifier, own.as_ref(), &[]).map_err(|error| error.to_string())?;
-        let name = target.service.as_ref().map(|service| service.host()).or_else(|| connection.name.clone());
+        let verifier = if connection.insecure_skip_verify { any_server() } else { trust::verifier(&target.ca_bundle)? };
+        let identity = key.1.certificate.as_ref().map(|(certificate, key)| Identity::from_pem(certificate, key));
+        let identity = identity.transpose().map_err(|error| error.to_string())?;
+        let tls = client_config_with(verifier, identity.as_ref(), &[]).map_err(|error| error.to_string())?;
+        let name = target.service.as_ref().map(|service| service.host()).or_else(|| connection.server_name.clone());
         // Use one connection per concurrent request. HTTP/2 would send all of them to the endpoint that responded
         // first.
-        let settings = Https { name, patience: TIMEOUT, plain: connection.plain, http2: false };
+        let settings = Https { name, patience: TIMEOUT, plain: connection.plaintext, http2: false };
         let connector = settings.connector(Arc::unwrap_or_clone(tls)).map_err(|error| error.to_string())?;
         let client = Client::builder(TokioExecutor::new()).pool_timer(TokioTimer::new()).build(connector);
-        self.known.keep(key, client.clone());
+        self.cached.put_without_ttl(key, client.clone());
         Ok(client)
     }
 }

@@ -7,50 +7,50 @@ use rustls::CertificateError;
 use rustls_pki_types::ServerName;
 
 /// Describes why a request to `address` got no response.
-pub(super) fn reason(error: &(dyn Error + 'static), address: &str) -> String {
-    let mut at = error;
+pub(super) fn describe(error: &(dyn Error + 'static), address: &str) -> String {
+    let mut current = error;
     loop {
-        if let Some(error) = at.downcast_ref::<rustls::Error>() {
-            return tls(error);
+        if let Some(error) = current.downcast_ref::<rustls::Error>() {
+            return tls_message(error);
         }
-        if let Some(reason) = at.downcast_ref::<io::Error>().and_then(|error| dial(error.kind())) {
+        if let Some(reason) = current.downcast_ref::<io::Error>().and_then(|error| dial_message(error.kind())) {
             return format!("dial tcp {address}: {reason}");
         }
-        if at.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message) {
+        if current.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_incomplete_message) {
             return "EOF".to_owned();
         }
-        if at.to_string() == "dns error" {
+        if current.to_string() == "dns error" {
             let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
             return format!("dial tcp: lookup {host}: no such host");
         }
-        match cause(at) {
-            Some(cause) => at = cause,
-            None => return at.to_string(),
+        match source_of(current) {
+            Some(cause) => current = cause,
+            None => return current.to_string(),
         }
     }
 }
 
 /// Whether the peer reset the connection. A retry may reach another endpoint.
 pub(super) fn is_reset(error: &(dyn Error + 'static)) -> bool {
-    let mut at = Some(error);
-    while let Some(error) = at {
+    let mut current = Some(error);
+    while let Some(error) = current {
         if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::ConnectionReset) {
             return true;
         }
-        at = cause(error);
+        current = source_of(error);
     }
     false
 }
 
 /// Returns an error's cause. An I/O error wraps errors that its `source` does not return.
-fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
+fn source_of<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
     match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
         Some(inner) => Some(inner),
         None => error.source(),
     }
 }
 
-fn dial(kind: io::ErrorKind) -> Option<&'static str> {
+fn dial_message(kind: io::ErrorKind) -> Option<&'static str> {
     Some(match kind {
         io::ErrorKind::ConnectionRefused => "connect: connection refused",
         io::ErrorKind::HostUnreachable => "connect: no route to host",
@@ -60,7 +60,7 @@ fn dial(kind: io::ErrorKind) -> Option<&'static str> {
     })
 }
 
-fn tls(error: &rustls::Error) -> String {
+fn tls_message(error: &rustls::Error) -> String {
     let reason = match error {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             "certificate signed by unknown authority".to_owned()
@@ -93,12 +93,12 @@ mod tests {
 
     #[test]
     fn reports_the_underlying_error() {
-        let reported = |error: io::Error| reason(&io::Error::other(error), "10.0.0.1:443");
+        let message = |error: io::Error| describe(&io::Error::other(error), "10.0.0.1:443");
         let unknown = rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer);
-        let cause = "tls: failed to verify certificate: x509: certificate signed by unknown authority";
-        assert_eq!(reported(io::Error::new(io::ErrorKind::InvalidData, unknown)), cause);
-        let rejected = reported(io::ErrorKind::ConnectionRefused.into());
-        assert_eq!(rejected, "dial tcp 10.0.0.1:443: connect: connection refused");
-        assert_eq!(reported(io::Error::other("something else")), "something else");
+        let expected = "tls: failed to verify certificate: x509: certificate signed by unknown authority";
+        assert_eq!(message(io::Error::new(io::ErrorKind::InvalidData, unknown)), expected);
+        let refused = message(io::ErrorKind::ConnectionRefused.into());
+        assert_eq!(refused, "dial tcp 10.0.0.1:443: connect: connection refused");
+        assert_eq!(message(io::Error::other("something else")), "something else");
     }
 }

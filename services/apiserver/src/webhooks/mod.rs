@@ -1,7 +1,7 @@
 //! The client for admission, conversion, authentication, authorization and audit webhooks.
 //!
-//! Invariants: a webhook receives a certificate or a token only if one is configured for it; a Service is reached through a
-//! ready endpoint, so the host needs no proxy rules; every call has a deadline.
+//! Invariants: a webhook receives a certificate or a token only if one is configured for it; a Service is reached
+//! through a ready endpoint, so the host needs no proxy rules; every call has a deadline.
 
 pub(crate) mod client;
 mod errors;
@@ -13,7 +13,7 @@ pub(crate) mod target;
 
 pub(crate) use client::Clients;
 pub(crate) use identity::Identities;
-pub(crate) use remote::{Remote, RetryPolicy, verdict};
+pub(crate) use remote::{RemoteWebhook, RetryPolicy, review_status};
 pub(crate) use target::Target;
 
 #[cfg(test)]

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep_until};
 use trireme_machinery::patch::merge;
 use trireme_service::Backoff;
 
-use super::client::Failure;
-use super::kubeconfig::{self, Cluster, Context, File, either};
+use super::client::CallError;
+use super::kubeconfig::{self, Cluster, Context, File, load_data_or_file};
 use super::target::ConnectionOptions;
 use super::{Clients, Identities, Target};
 
@@ -25,7 +25,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3600);
 
 /// A webhook server configured by a kubeconfig. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteWebhook {
     clients: Clients,
     target: Target,
 }
@@ -34,73 +34,74 @@ pub(crate) struct Remote {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RetryPolicy {
     /// The timeout of one attempt.
-    pub(crate) once: Duration,
+    pub(crate) attempt_timeout: Duration,
     /// The backoff after the first attempt.
-    pub(crate) pause: Duration,
+    pub(crate) initial_backoff: Duration,
     /// Whether every error is retried, not only transient ones.
-    pub(crate) always: bool,
+    pub(crate) retry_all_errors: bool,
 }
 
-// === impl Remote ===
+// === impl RemoteWebhook ===
 
-impl Remote {
+impl RemoteWebhook {
     /// Reads a kubeconfig, using its current context.
     pub(crate) fn load(clients: &Clients, path: &Path) -> Result<Self, String> {
-        kubeconfig::load(path, |file, base| Self::of(clients, file, base))
+        kubeconfig::load(path, |file, base| Self::from_kubeconfig(clients, file, base))
     }
 
-    fn of(clients: &Clients, file: File, base: PathBuf) -> Result<Self, String> {
+    fn from_kubeconfig(clients: &Clients, file: File, base: PathBuf) -> Result<Self, String> {
         let File { clusters, users, contexts, current_context } = file;
         let context = match current_context.as_str() {
             "" => Context::default(),
             name => {
-                let found = contexts.into_iter().find(|named| named.name == name);
-                found.map(|named| named.context).ok_or_else(|| format!("context {name:?} does not exist"))?
+                let found = contexts.into_iter().find(|entry| entry.name == name);
+                found.map(|entry| entry.context).ok_or_else(|| format!("context {name:?} does not exist"))?
             }
         };
-        let cluster = clusters.into_iter().find(|named| named.name == context.cluster);
-        let cluster = cluster.map(|named| named.cluster).filter(|cluster| !cluster.server.is_empty());
+        let cluster = clusters.into_iter().find(|entry| entry.name == context.cluster);
+        let cluster = cluster.map(|entry| entry.cluster).filter(|cluster| !cluster.server.is_empty());
         let cluster = cluster.ok_or("invalid configuration: its current context names no server")?;
-        let user = match users.into_iter().find(|named| named.name == context.user) {
-            Some(named) => named.user,
+        let user = match users.into_iter().find(|entry| entry.name == context.user) {
+            Some(entry) => entry.user,
             None if context.user.is_empty() => Default::default(),
             None => return Err(format!("user {:?} does not exist", context.user)),
         };
-        let target = target(cluster, &base)?;
-        let identities = Identities::only(user, base);
+        let target = cluster_target(cluster, &base)?;
+        let identities = Identities::single_user(user, base);
         // Report missing files now.
         identities.for_target(&target)?;
-        Ok(Self { clients: clients.identified(identities), target })
+        Ok(Self { clients: clients.with_identities(identities), target })
     }
 
     /// Posts a body, retrying until there is a response or the attempts are exhausted.
     pub(crate) async fn call(&self, body: Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, String> {
-        let mut backoff = Backoff::new(retry.pause, MAX_BACKOFF).with_factor(BACKOFF_FACTOR).with_jitter(JITTER);
+        let mut backoff =
+            Backoff::new(retry.initial_backoff, MAX_BACKOFF).with_factor(BACKOFF_FACTOR).with_jitter(JITTER);
         for _ in 1..MAX_ATTEMPTS {
-            let Failure { reason, retryable } = match self.once(&body, deadline, retry).await {
+            let CallError { reason, retryable } = match self.attempt(&body, deadline, retry).await {
                 Ok(response) => return Ok(response),
-                Err(failure) => failure,
+                Err(error) => error,
             };
-            let next = Instant::now() + backoff.wait();
-            if !(retryable || retry.always) || next >= deadline {
+            let next = Instant::now() + backoff.next_delay();
+            if !(retryable || retry.retry_all_errors) || next >= deadline {
                 return Err(reason);
             }
             sleep_until(next).await;
         }
-        self.once(&body, deadline, retry).await.map_err(|failure| failure.reason)
+        self.attempt(&body, deadline, retry).await.map_err(|error| error.reason)
     }
 
-    async fn once(&self, body: &Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, Failure> {
-        let until = deadline.min(Instant::now() + retry.once);
-        self.clients.post_raw(&self.target, body.clone(), until, true).await
+    async fn attempt(&self, body: &Bytes, deadline: Instant, retry: &RetryPolicy) -> Result<Bytes, CallError> {
+        let attempt_deadline = deadline.min(Instant::now() + retry.attempt_timeout);
+        self.clients.post_raw(&self.target, body.clone(), attempt_deadline, true).await
     }
 }
 
 /// Parses the `status` of a webhook's response to a review of this kind. Null counts as absent, as it does in Go.
-pub(crate) fn verdict<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T, String> {
+pub(crate) fn review_status<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T, String> {
     let response: Value = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let is_another = response["kind"].as_str().is_some_and(|found| !found.is_empty() && found != kind);
-    if !response.is_object() || is_another {
+    let is_other_kind = response["kind"].as_str().is_some_and(|found| !found.is_empty() && found != kind);
+    if !response.is_object() || is_other_kind {
         return Err(format!("the response is not a {kind}"));
     }
     let mut response = merge::apply(&json!({}), &response).map_err(|error| error.to_string())?;
@@ -108,14 +109,18 @@ pub(crate) fn verdict<T: DeserializeOwned>(kind: &str, body: &[u8]) -> Result<T,
     serde_json::from_value(status).map_err(|error| error.to_string())
 }
 
-fn target(cluster: Cluster, base: &Path) -> Result<Target, String> {
+fn cluster_target(cluster: Cluster, base: &Path) -> Result<Target, String> {
     if !cluster.proxy_url.is_empty() {
         return Err("\"proxy-url\" is not supported for webhooks".to_owned());
     }
-    let authorities = either(&cluster.certificate_authority_data, &cluster.certificate_authority, base)?;
+    let ca_bundle = load_data_or_file(&cluster.certificate_authority_data, &cluster.certificate_authority, base)?;
     let name = Some(cluster.tls_server_name).filter(|name| !name.is_empty());
-    let connection = ConnectionOptions { plain: false, unverified: cluster.insecure_skip_tls_verify, name };
-    Target::of_server(&cluster.server, authorities.unwrap_or_default(), connection)
+    let connection = ConnectionOptions {
+        plaintext: false,
+        insecure_skip_verify: cluster.insecure_skip_tls_verify,
+        server_name: name,
+    };
+    Target::from_server_url(&cluster.server, ca_bundle.unwrap_or_default(), connection)
 }
 
 #[cfg(test)]
@@ -126,18 +131,18 @@ mod tests {
 
     use super::*;
     use crate::auth::testing::Objects;
-    use crate::webhooks::testing::Loopback;
+    use crate::webhooks::testing::TestWebhook;
 
     fn clients() -> Clients {
-        Clients::new(Objects::of(Vec::new()))
+        Clients::new(Objects::new(Vec::new()))
     }
 
     /// The cases of upstream's `TestNewFromConfig`.
     #[test]
     fn current_context_selects_the_server() {
-        let cluster = |name: &str, authority: &str| {
+        let cluster = |name: &str, ca_path: &str| {
             let server = format!("https://{name}.example.com");
-            json!({"name": name, "cluster": {"server": server, "certificate-authority": authority}})
+            json!({"name": name, "cluster": {"server": server, "certificate-authority": ca_path}})
         };
         let (good, bad) = (cluster("good", ""), cluster("bad", "a bad certificate path"));
         let load = |clusters: &[&Value], context: Option<&str>| {
@@ -148,7 +153,7 @@ mod tests {
                 file["current-context"] = json!("default");
             }
             let file = File::parse(file.to_string().as_bytes()).unwrap();
-            Remote::of(&clients(), file, PathBuf::new()).map(|remote| remote.target.origin)
+            RemoteWebhook::from_kubeconfig(&clients(), file, PathBuf::new()).map(|remote| remote.target.origin)
         };
         assert!(load(&[&good], None).unwrap_err().contains("names no server"));
         assert!(load(&[&good, &bad], None).is_err());
@@ -157,43 +162,47 @@ mod tests {
     }
 
     #[test]
-    fn verdict_must_match_the_review_kind() {
+    fn response_must_match_the_review_kind() {
         #[derive(Debug, Default, PartialEq, Deserialize)]
         #[serde(default)]
         struct Status {
             allowed: bool,
             reason: String,
         }
-        let read = |response: Value| verdict::<Status>("SubjectAccessReview", response.to_string().as_bytes());
-        let yes = || Status { allowed: true, ..Status::default() };
-        let message = json!({"allowed": true, "reason": null});
-        assert_eq!(read(json!({"kind": "SubjectAccessReview", "status": message})), Ok(yes()));
-        assert_eq!(read(json!({"status": message})), Ok(yes()));
-        assert_eq!(read(json!({"status": null})), Ok(Status::default()));
-        for wrong in
-            [json!({"kind": "TokenReview", "status": message}), json!({"status": "Failure"}), json!([]), json!(null)]
+        let parse = |response: Value| review_status::<Status>("SubjectAccessReview", response.to_string().as_bytes());
+        let allowed = || Status { allowed: true, ..Status::default() };
+        let status = json!({"allowed": true, "reason": null});
+        assert_eq!(parse(json!({"kind": "SubjectAccessReview", "status": status})), Ok(allowed()));
+        assert_eq!(parse(json!({"status": status})), Ok(allowed()));
+        assert_eq!(parse(json!({"status": null})), Ok(Status::default()));
+        for invalid in
+            [json!({"kind": "TokenReview", "status": status}), json!({"status": "Failure"}), json!([]), json!(null)]
         {
-            assert!(read(wrong.clone()).is_err(), "{wrong}");
+            assert!(parse(invalid.clone()).is_err(), "{invalid}");
         }
     }
 
     #[tokio::test]
     async fn makes_at_most_five_attempts() {
-        let retry = RetryPolicy { once: Duration::from_secs(30), pause: Duration::from_millis(1), always: false };
-        for (code, always, healthy_after, calls) in
+        let retry = RetryPolicy {
+            attempt_timeout: Duration::from_secs(30),
+            initial_backoff: Duration::from_millis(1),
+            retry_all_errors: false,
+        };
+        for (code, retry_all_errors, healthy_after, calls) in
             [(500, false, 2, 3), (500, false, 9, 5), (400, false, 2, 1), (400, true, 2, 3)]
         {
-            let requested = AtomicUsize::new(0);
-            let response = move |_: &Value| {
-                let is_healthy = requested.fetch_add(1, Ordering::Relaxed) >= healthy_after;
+            let attempts = AtomicUsize::new(0);
+            let respond = move |_: &Value| {
+                let is_healthy = attempts.fetch_add(1, Ordering::Relaxed) >= healthy_after;
                 (if is_healthy { 200 } else { code }, json!("well"))
             };
-            let server = Loopback::start(response).await;
-            let remote = Remote::load(&clients(), &server.kubeconfig()).unwrap();
+            let server = TestWebhook::start(respond).await;
+            let remote = RemoteWebhook::load(&clients(), &server.kubeconfig()).unwrap();
             let deadline = Instant::now() + Duration::from_secs(60);
-            let response = remote.call("{}".into(), deadline, &RetryPolicy { always, ..retry }).await;
+            let response = remote.call("{}".into(), deadline, &RetryPolicy { retry_all_errors, ..retry }).await;
             assert_eq!((response.is_ok(), server.received().len()), (calls == 3, calls), "{code}: {response:?}");
-            assert_eq!(server.callers(), vec!["Bearer ours"; calls], "the current context selects the user");
+            assert_eq!(server.authorizations(), vec!["Bearer ours"; calls], "the current context selects the user");
         }
     }
 }

@@ -18,12 +18,12 @@ pub(crate) struct Review<T> {
 
 impl<T> Review<T> {
     /// Rejects a review of another kind than the one sent.
-    pub(crate) fn check_kind(&self, wanted: &GroupVersionKind) -> Result<(), String> {
+    pub(crate) fn check_kind(&self, expected: &GroupVersionKind) -> Result<(), String> {
         let found = GroupVersionKind::from_api_version(
             self.api_version.as_deref().unwrap_or_default(),
             self.kind.as_deref().unwrap_or_default(),
         );
-        if found == *wanted { Ok(()) } else { Err(format!("expected webhook response of {wanted}, got {found}")) }
+        if found == *expected { Ok(()) } else { Err(format!("expected webhook response of {expected}, got {found}")) }
     }
 }
 

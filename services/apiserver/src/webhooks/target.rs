@@ -8,7 +8,7 @@ use url::Url;
 use crate::outbound::service::ServiceReference;
 
 /// The default port.
-const HTTPS: u16 = 443;
+const HTTPS_PORT: u16 = 443;
 
 /// A webhook's location and CA bundle: the `clientConfig` of its configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -20,7 +20,7 @@ pub(crate) struct Target {
     /// The Service that the host refers to.
     pub(super) service: Option<ServiceReference>,
     /// The trusted CAs as PEM; if empty, the system's.
-    pub(super) authorities: Vec<u8>,
+    pub(super) ca_bundle: Vec<u8>,
     /// Further settings from a kubeconfig.
     pub(super) connection: ConnectionOptions,
 }
@@ -28,28 +28,28 @@ pub(crate) struct Target {
 /// Connection settings for a server that is not a webhook configured through the API.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct ConnectionOptions {
-    /// Without TLS.
-    pub(super) plain: bool,
-    /// Without certificate verification.
-    pub(super) unverified: bool,
+    /// Whether to connect without TLS.
+    pub(super) plaintext: bool,
+    /// Whether to skip certificate verification.
+    pub(super) insecure_skip_verify: bool,
     /// The name that its certificate must have, if not the host's.
-    pub(super) name: Option<String>,
+    pub(super) server_name: Option<String>,
 }
 
 // === impl Target ===
 
 impl Target {
     /// Reads a `clientConfig`.
-    pub(crate) fn read(config: &Value) -> Result<Self, String> {
+    pub(crate) fn from_client_config(config: &Value) -> Result<Self, String> {
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
-        let authorities = STANDARD.decode(text(&config["caBundle"])).map_err(|error| error.to_string())?;
-        let authorities = if authorities.trim_ascii().is_empty() { Vec::new() } else { authorities };
-        if let Some(service) = ServiceReference::read(&config["service"]) {
+        let ca_bundle = STANDARD.decode(text(&config["caBundle"])).map_err(|error| error.to_string())?;
+        let ca_bundle = if ca_bundle.trim_ascii().is_empty() { Vec::new() } else { ca_bundle };
+        if let Some(service) = ServiceReference::from_value(&config["service"]) {
             return Ok(Self {
                 origin: format!("https://{}:{}", service.host(), service.port),
-                path: clean(&text(&config["service"]["path"])),
+                path: clean_path(&text(&config["service"]["path"])),
                 service: Some(service),
-                authorities,
+                ca_bundle,
                 connection: ConnectionOptions::default(),
             });
         }
@@ -58,28 +58,32 @@ impl Target {
             return Err("webhook configuration must have either service or URL".to_owned());
         }
         let url = Url::parse(&url).map_err(|error| format!("Unparsable URL: {error}"))?;
-        let (origin, path) = (origin(&url), clean(url.path()));
-        Ok(Self { origin, path, service: None, authorities, connection: ConnectionOptions::default() })
+        let (origin, path) = (origin(&url), clean_path(url.path()));
+        Ok(Self { origin, path, service: None, ca_bundle, connection: ConnectionOptions::default() })
     }
 
     /// Reads the `server` of a kubeconfig.
-    pub(super) fn of_server(server: &str, authorities: Vec<u8>, connection: ConnectionOptions) -> Result<Self, String> {
+    pub(super) fn from_server_url(
+        server: &str,
+        ca_bundle: Vec<u8>,
+        connection: ConnectionOptions,
+    ) -> Result<Self, String> {
         let url = Url::parse(server).map_err(|error| format!("Unparsable URL: {error}"))?;
-        let plain = match url.scheme() {
+        let plaintext = match url.scheme() {
             "https" => false,
             "http" => true,
             other => return Err(format!("unsupported URL scheme {other:?}")),
         };
-        let (origin, path) = (origin(&url), clean(url.path()));
-        Ok(Self { origin, path, service: None, authorities, connection: ConnectionOptions { plain, ..connection } })
+        let (origin, path) = (origin(&url), clean_path(url.path()));
+        Ok(Self { origin, path, service: None, ca_bundle, connection: ConnectionOptions { plaintext, ..connection } })
     }
 
     /// The host and port. The port is always included.
     pub(super) fn authority(&self) -> String {
         let host = self.origin.split_once("://").map_or("", |(_, host)| host);
         // An IPv6 address has colons of its own, in brackets.
-        let named = host.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
-        if named { host.to_owned() } else { format!("{host}:{HTTPS}") }
+        let has_port = host.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
+        if has_port { host.to_owned() } else { format!("{host}:{HTTPS_PORT}") }
     }
 }
 
@@ -90,7 +94,7 @@ fn origin(url: &Url) -> String {
 }
 
 /// Removes empty segments and a trailing slash from a path.
-fn clean(path: &str) -> String {
+fn clean_path(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
     format!("/{}", parts.join("/"))
 }
@@ -103,17 +107,20 @@ mod tests {
 
     #[test]
     fn service_maps_to_its_dns_name() {
-        let target = Target::read(&json!({"service": {"namespace": "a", "name": "hook", "path": "/always//deny/"}}));
+        let target = Target::from_client_config(
+            &json!({"service": {"namespace": "a", "name": "hook", "path": "/always//deny/"}}),
+        );
         let target = target.unwrap();
         assert_eq!((target.origin.as_str(), target.path.as_str()), ("https://hook.a.svc:443", "/always/deny"));
-        let target = Target::read(&json!({"url": "https://hook.example:8443", "caBundle": "Cg=="})).unwrap();
+        let target =
+            Target::from_client_config(&json!({"url": "https://hook.example:8443", "caBundle": "Cg=="})).unwrap();
         assert_eq!((target.origin.as_str(), target.path.as_str()), ("https://hook.example:8443", "/"));
-        assert!(target.authorities.is_empty(), "whitespace is an empty bundle");
+        assert!(target.ca_bundle.is_empty(), "whitespace is an empty bundle");
         for (url, authority) in
             [("https://[::1]/a", "[::1]:443"), ("https://[::1]:8443/a", "[::1]:8443"), ("https://a.b", "a.b:443")]
         {
-            assert_eq!(Target::read(&json!({"url": url})).unwrap().authority(), authority);
+            assert_eq!(Target::from_client_config(&json!({"url": url})).unwrap().authority(), authority);
         }
-        assert!(Target::read(&json!({})).unwrap_err().contains("either service or URL"));
+        assert!(Target::from_client_config(&json!({})).unwrap_err().contains("either service or URL"));
     }
 }

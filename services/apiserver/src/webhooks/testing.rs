@@ -8,18 +8,18 @@ use tempfile::TempDir;
 use crate::auth::test_server::TestServer;
 
 /// A running webhook that serves plain HTTP.
-pub(crate) struct Loopback {
+pub(crate) struct TestWebhook {
     dir: TempDir,
-    site: TestServer,
+    server: TestServer,
 }
 
-// === impl Loopback ===
+// === impl TestWebhook ===
 
-impl Loopback {
+impl TestWebhook {
     /// Starts a webhook. `respond` maps each request document to a status code and a response document.
     pub(crate) async fn start(respond: impl Fn(&Value) -> (u16, Value) + Send + Sync + 'static) -> Self {
-        let server = TestServer::plain(move |_, requests| {
-            let (code, response) = respond(&read(&requests.body));
+        let server = TestServer::start_plaintext(move |_, request| {
+            let (code, response) = respond(&parse_json(&request.body));
             (code, response.to_string())
         })
         .await;
@@ -32,7 +32,7 @@ impl Loopback {
         });
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("kubeconfig"), file.to_string()).unwrap();
-        Self { dir, site: server }
+        Self { dir, server }
     }
 
     /// The kubeconfig that points to it.
@@ -42,15 +42,15 @@ impl Loopback {
 
     /// The documents posted to it, in order.
     pub(crate) fn received(&self) -> Vec<Value> {
-        self.site.requests().iter().map(|requests| read(&requests.body)).collect()
+        self.server.requests().iter().map(|request| parse_json(&request.body)).collect()
     }
 
-    /// The credentials that each caller presented, in order.
-    pub(crate) fn callers(&self) -> Vec<String> {
-        self.site.requests().into_iter().map(|requests| requests.authorization).collect()
+    /// The `Authorization` header of each request, in order.
+    pub(crate) fn authorizations(&self) -> Vec<String> {
+        self.server.requests().into_iter().map(|request| request.authorization).collect()
     }
 }
 
-fn read(body: &str) -> Value {
+fn parse_json(body: &str) -> Value {
     serde_json::from_str(body).unwrap()
 }

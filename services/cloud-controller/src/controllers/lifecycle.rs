@@ -59,7 +59,7 @@ impl Reconciler for LifecycleController {
             Ok(Instance::Stopped) => self.set_shutdown_taint(&node, true).await?,
             Ok(Instance::Running(_) | Instance::Unmanaged) => {}
             Err(error) => {
-                metrics::counter!(provider::ERRORS).increment(1);
+                metrics::counter!(provider::ERRORS_METRIC).increment(1);
                 tracing::warn!(node = key.name, error = format!("{error:#}"), "failed to check the node's instance");
             }
         }

@@ -14,7 +14,7 @@ use trireme_client::{
 use crate::config::Args;
 use crate::provider::Provider;
 
-/// What the controllers share.
+/// State shared by the controllers.
 pub(crate) struct Cluster {
     pub(crate) client: Client,
     pub(crate) services: Informer<Service>,
@@ -49,7 +49,7 @@ pub(crate) fn spawn(cluster: &Cluster, provider: Provider, args: &Args) {
     }
 }
 
-/// A merge patch that conflicts unless the object is still at this version. It replaces lists whole.
+/// A merge patch that conflicts unless the object is still at this version. Lists are replaced entirely.
 fn conditional_patch(object: &impl Object, mut patch: Value) -> Patch {
     patch["metadata"]["resourceVersion"] = object.meta().resource_version.clone().into();
     Patch::Merge(patch)

@@ -19,10 +19,10 @@ pub(super) struct KernelRoute {
     pub(super) gateway: Option<Ipv4Addr>,
 }
 
-/// The routes within a range that carry a protocol number, which marks who created them.
+/// The routes within a range that have this protocol number, which identifies their creator.
 pub(super) async fn routes(protocol: u8, within: Cidr) -> anyhow::Result<Vec<KernelRoute>> {
     #[derive(Deserialize)]
-    struct Listed {
+    struct RouteJson {
         dst: String,
         gateway: Option<Ipv4Addr>,
     }
@@ -30,12 +30,12 @@ pub(super) async fn routes(protocol: u8, within: Cidr) -> anyhow::Result<Vec<Ker
     if output.trim().is_empty() {
         return Ok(Vec::new());
     }
-    let listed: Vec<Listed> = serde_json::from_str(&output).context("unexpected output of ip route show")?;
-    let parse = |Listed { dst, gateway }| {
+    let routes: Vec<RouteJson> = serde_json::from_str(&output).context("unexpected output of ip route show")?;
+    let parse = |RouteJson { dst, gateway }| {
         let destination = if dst.contains('/') { dst } else { format!("{dst}/32") };
         Some(KernelRoute { destination: destination.parse().ok()?, gateway })
     };
-    Ok(listed.into_iter().filter_map(parse).collect())
+    Ok(routes.into_iter().filter_map(parse).collect())
 }
 
 /// Runs the commands in order, and stops at the first that fails.
@@ -59,12 +59,12 @@ async fn run(options: &[&str], script: &str) -> anyhow::Result<String> {
     let stdin = child.stdin.take();
     let write = async move {
         if let Some(mut stdin) = stdin {
-            // If ip exits early, its own message says why.
+            // If ip exits early, its stderr has the reason.
             let _closed = stdin.write_all(script.as_bytes()).await;
         }
     };
-    let finished = tokio::time::timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()).1 }).await;
-    let output = finished.context("ip did not finish")?.context("failed to run ip")?;
+    let result = tokio::time::timeout(TIMEOUT, async { tokio::join!(write, child.wait_with_output()).1 }).await;
+    let output = result.context("ip timed out")?.context("failed to run ip")?;
     let message = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "ip failed: {}", message.lines().next().unwrap_or_default());
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -76,8 +76,8 @@ impl LocalLoadBalancers {
         let published = self.publisher.send(publisher::Publish { service: service.clone(), address }).await?;
 
         let mut warnings = Vec::new();
-        if let Some(Rejected(problem)) = allocation.unmet_request {
-            warnings.push(Warning { reason: "AddressUnavailable", message: format!("Keeping {address}: {problem}") });
+        if let Some(Rejected(message)) = allocation.unmet_request {
+            warnings.push(Warning { reason: "AddressUnavailable", message: format!("Keeping {address}: {message}") });
         }
         for (port, holder) in published.iter().filter_map(|(port, holder)| Some((port, holder.as_ref()?))) {
             let message = format!(
@@ -125,8 +125,10 @@ fn check_supported(service: &Service) -> Result<(), Rejected> {
     Ok(())
 }
 
-fn port_statuses(service: &Service, published: &publisher::Outcome) -> Vec<PortStatus> {
-    let has_conflict = |port: i32| published.iter().any(|(own, holder)| i32::from(*own) == port && holder.is_some());
+fn port_statuses(service: &Service, published: &publisher::PortConflicts) -> Vec<PortStatus> {
+    let has_conflict = |port: i32| {
+        published.iter().any(|(published_port, holder)| i32::from(*published_port) == port && holder.is_some())
+    };
     let statuses = service.ports().iter().map(|port| {
         let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
         let error = (protocol == "TCP" && has_conflict(port.port)).then(|| PORT_CONFLICT.to_owned());
@@ -143,8 +145,8 @@ mod tests {
     use crate::from_json;
 
     #[test]
-    fn what_cannot_be_enforced_is_rejected() {
-        let check = |service| check_supported(&from_json(&service)).map_err(|Rejected(problem)| problem);
+    fn rejects_unsupported_services() {
+        let check = |service| check_supported(&from_json(&service)).map_err(|Rejected(message)| message);
         let annotated = json!({"annotations": {SOURCE_RANGES_ANNOTATION: "10.0.0.0/8"}});
         assert!(check(json!({"metadata": annotated})).unwrap_err().contains("spec.loadBalancerSourceRanges"));
         assert_eq!(check(json!({"metadata": annotated, "spec": {"loadBalancerSourceRanges": ["10.0.0.0/8"]}})), Ok(()));

@@ -1,7 +1,7 @@
 //! The local provider, for nodes that share a host (`trireme up`) or a network (Compose).
 //!
 //! A load balancer is an address from a pool and a kernel route from that address to the healthy nodes. Packets arrive
-//! unchanged, and the service proxy of the node sends them on to a Pod.
+//! unchanged, and the service proxy of the node forwards them to a Pod.
 //!
 //! | actor | owns |
 //! |---|---|
@@ -33,7 +33,7 @@ use self::router::Router;
 use crate::config::LocalArgs;
 use crate::provider::Provider;
 
-/// Starts the actors that the flags call for. It does not wait for the database.
+/// Starts the actors that the flags enable. It does not wait for the database.
 pub(crate) async fn start(args: &LocalArgs, services: Store<Service>, tasks: &Tasks) -> anyhow::Result<Provider> {
     let mut provider = Provider { routes: Some(Arc::new(PodRoutes)), ..Provider::default() };
     if let Some(directory) = &args.instances_dir {

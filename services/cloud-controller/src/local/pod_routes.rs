@@ -6,7 +6,7 @@ use super::iproute;
 use crate::provider::{Route, Routes};
 
 const PROTOCOL: u8 = 119;
-/// Lets the routes of a network agent on the same host exist beside these, and take precedence.
+/// Lets the routes of a network agent on the same host coexist with these, and take precedence.
 const METRIC: u32 = 1000;
 
 pub(super) struct PodRoutes;

@@ -1,6 +1,6 @@
 //! The actor that serves chosen Service ports at local addresses, where Docker can publish them.
 //!
-//! Each port leads to one load balancer: the first that has it, for as long as it has it.
+//! Each port forwards to one load balancer: the first that exposes it, for as long as it does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
@@ -19,7 +19,7 @@ use crate::objects::ServiceExt as _;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// `accept` fails while the process is out of file descriptors.
-const ACCEPT_RETRY: Duration = Duration::from_millis(100);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct Publisher {
     ports: BTreeSet<u16>,
@@ -34,14 +34,14 @@ struct Holder {
 
 /// Gives a load balancer those of its ports that are published and free.
 #[derive(Message)]
-#[rtype(result = "Outcome")]
+#[rtype(result = "PortConflicts")]
 pub(super) struct Publish {
     pub(super) service: Service,
     pub(super) address: Ipv4Addr,
 }
 
 /// The published ports in a Service's spec, each with the other Service that has it, if any.
-pub(super) type Outcome = BTreeMap<u16, Option<ObjectKey>>;
+pub(super) type PortConflicts = BTreeMap<u16, Option<ObjectKey>>;
 
 /// Frees the ports of Services, by UID.
 #[derive(Message)]
@@ -76,20 +76,20 @@ impl Publisher {
         Ok(publisher)
     }
 
-    fn publish(&mut self, service: &Service, address: Ipv4Addr) -> Outcome {
+    fn publish(&mut self, service: &Service, address: Ipv4Addr) -> PortConflicts {
         self.holders.retain(|port, holder| holder.service.uid() != service.uid() || has_port(service, *port));
-        let mut outcome = Outcome::new();
+        let mut conflicts = PortConflicts::new();
         for port in self.ports.iter().copied().filter(|port| has_port(service, *port)) {
             let other = self.other_holder(service, port);
             if other.is_none() {
                 self.holders.insert(port, Holder { service: service.clone(), address });
             }
-            outcome.insert(port, other);
+            conflicts.insert(port, other);
         }
-        outcome
+        conflicts
     }
 
-    /// After a restart only the Services' statuses tell who had a port.
+    /// The other Service that holds the port, if any. After a restart, only the Services' statuses record that.
     fn other_holder(&self, service: &Service, port: u16) -> Option<ObjectKey> {
         match self.holders.get(&port) {
             Some(holder) => (holder.service.uid() != service.uid()).then(|| holder.service.key()),
@@ -105,7 +105,10 @@ impl Publisher {
 fn has_port(service: &Service, port: u16) -> bool {
     let is_tcp = |protocol: &Option<String>| protocol.as_deref().is_none_or(|protocol| protocol == "TCP");
     service.wants_load_balancer()
-        && service.ports().iter().any(|own| own.port == i32::from(port) && is_tcp(&own.protocol))
+        && service
+            .ports()
+            .iter()
+            .any(|service_port| service_port.port == i32::from(port) && is_tcp(&service_port.protocol))
 }
 
 fn had_port(service: &Service, port: u16) -> bool {
@@ -168,7 +171,7 @@ async fn accept(listener: TcpListener, port: u16, publisher: Address<Publisher>)
             }
             Err(error) => {
                 tracing::warn!(port, %error, "failed to accept a connection");
-                tokio::time::sleep(ACCEPT_RETRY).await;
+                tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
             }
         }
     }
@@ -206,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_port_stays_with_its_first_service_until_that_drops_it() {
+    fn a_port_stays_with_its_first_service_until_released() {
         let first = service("first", json!([{"port": 80}, {"port": 443, "protocol": "UDP"}, {"port": 81}]), json!([]));
         let second = service("second", json!([{"port": 80}, {"port": 443}]), json!([]));
         let mut publisher = publisher(&[]);

@@ -8,7 +8,7 @@ use anyhow::anyhow;
 use sqlx::AnyPool;
 use trireme_database::{Database, DatabaseArgs, Migration};
 
-/// A frozen server keeps its connections open, so statements need a limit of their own.
+/// A hung server keeps its connections open, so statements need their own timeout.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone)]

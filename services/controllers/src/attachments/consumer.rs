@@ -38,7 +38,7 @@ impl Consumer {
         &self.spec.node_name
     }
 
-    pub(super) fn claims(&self) -> impl Iterator<Item = pods::Claimed> + '_ {
+    pub(super) fn claims(&self) -> impl Iterator<Item = pods::ClaimRef> + '_ {
         pods::claims_of(self.key(), self.spec.volumes.as_deref().unwrap_or_default())
     }
 

@@ -1,7 +1,8 @@
 //! Attaches CSI volumes to the nodes of the Pods that use them, and detaches them afterwards.
 //!
-//! The controller writes VolumeAttachments, which the driver's attacher carries out, and each Node's `volumesAttached`, which
-//! allows its kubelet to mount. A key is a PersistentVolume, so no volume is attached to two nodes by concurrent decisions.
+//! The controller writes VolumeAttachments, which the driver's attacher acts on, and each Node's `volumesAttached`,
+//! which allows its kubelet to mount. The queue key is the PersistentVolume, so concurrent reconciles cannot attach one
+//! volume to two nodes.
 
 mod consumer;
 mod plan;
@@ -42,11 +43,11 @@ struct Attachments {
     nodes: Store<Node>,
     drivers: Store<CSIDriver>,
     attachments: Store<VolumeAttachment>,
-    /// For each volume, since when no Pod on a node has needed it. A new leader starts over, and so waits longer.
+    /// When each volume was first seen as unneeded, by node. A new leader restarts these timers, and so waits longer.
     unwanted_since: Mutex<HashMap<String, BTreeMap<String, Instant>>>,
 }
 
-/// Runs the controller from the first volume of an external driver on. Until then the leader need not watch every Pod.
+/// Starts the controller once a volume of an external driver exists. Until then the leader need not watch every Pod.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
     let volumes = cluster.volumes();
     let mut changes = volumes.subscribe();
@@ -64,8 +65,8 @@ fn controller(cluster: &Cluster, volumes: &Informer<PersistentVolume>) -> (Contr
     let (claims, nodes) = (cluster.all_claims(), cluster.nodes());
     let drivers = cluster.for_leader::<CSIDriver>(&ApiResource::of::<CSIDriver>(), |all| all);
     let attachments = cluster.for_leader::<VolumeAttachment>(&ApiResource::of::<VolumeAttachment>(), |all| {
-        all.index(BY_VOLUME, |one| volume_of(one).map(str::to_owned).into_iter().collect())
-            .index(BY_NODE, |one| vec![one.spec.node_name.clone()])
+        all.index(BY_VOLUME, |attachment| volume_of(attachment).map(str::to_owned).into_iter().collect())
+            .index(BY_NODE, |attachment| vec![attachment.spec.node_name.clone()])
     });
     let consumers = cluster.for_leader::<Consumer>(&ApiResource::of::<Pod>(), |all| {
         all.fields(consumer::SELECTOR)
@@ -87,7 +88,7 @@ fn controller(cluster: &Cluster, volumes: &Informer<PersistentVolume>) -> (Contr
     });
     let [for_pods, for_nodes, for_drivers] = [(); 3].map(|()| reconciler.clone());
     let controller = cluster
-        .leading(NAME)
+        .leader_controller(NAME)
         .watch(volumes, |volume| Volume::of(volume).map(|_| volume.key()).into_iter().collect())
         .watch(&attachments, |attachment| volume_of(attachment).map(ObjectKey::cluster).into_iter().collect())
         .watch(&consumers, move |pod| for_pods.keys_of_pod(pod))
@@ -108,7 +109,7 @@ impl Reconciler for Attachments {
             return Ok(Action::Done);
         };
         let is_attachable = csi::requires_attachment(self.drivers.find("", &volume.source.driver).as_deref());
-        let consumers = stored.as_deref().filter(|_| is_attachable).map(|one| self.consumers_of(one));
+        let consumers = stored.as_deref().filter(|_| is_attachable).map(|pv| self.consumers_of(pv));
         let observed = plan::Observed {
             consumers: consumers.unwrap_or_default(),
             attachments: self.attachments.by_index(BY_VOLUME, &key.name),
@@ -137,8 +138,9 @@ impl Attachments {
     }
 
     fn keys_of_driver(&self, driver: &str) -> Vec<ObjectKey> {
-        let is_served = |volume: &PersistentVolume| Volume::of(volume).is_some_and(|one| one.source.driver == driver);
-        self.volumes.list().iter().filter(|volume| is_served(volume)).map(|volume| volume.key()).collect()
+        let uses_driver =
+            |volume: &PersistentVolume| Volume::of(volume).is_some_and(|volume| volume.source.driver == driver);
+        self.volumes.list().iter().filter(|volume| uses_driver(volume)).map(|volume| volume.key()).collect()
     }
 
     /// The Pods that use the claim which is bound to this volume.
@@ -160,8 +162,8 @@ impl Attachments {
                 attachments.create(&PostParams::default(), &volume.attachment(&node)).await.map(drop)
             }
             Step::Detach { attachment } => {
-                let exactly = DeleteParams::uid(attachment.uid());
-                ignore_not_found(attachments.delete(&attachment.key().name, &exactly).await)
+                let precondition = DeleteParams::uid(attachment.uid());
+                ignore_not_found(attachments.delete(&attachment.key().name, &precondition).await)
             }
             Step::SetAttached { node, is_attached } => self.set_attached(&node, volume, is_attached).await,
             Step::Event { pod, event } => {
@@ -174,12 +176,12 @@ impl Attachments {
     /// Fails with a conflict if the Node has changed since the plan saw it, for example by starting to use the volume.
     async fn set_attached(&self, node: &Node, volume: &Volume<'_>, is_attached: bool) -> Result<(), Error> {
         let name = volume.unique_name();
-        let mut listed = node.status.as_ref().and_then(|status| status.volumes_attached.clone()).unwrap_or_default();
-        listed.retain(|other| other.name != name);
-        listed.extend(is_attached.then(|| AttachedVolume { name, device_path: String::new() }));
+        let mut attached = node.status.as_ref().and_then(|status| status.volumes_attached.clone()).unwrap_or_default();
+        attached.retain(|other| other.name != name);
+        attached.extend(is_attached.then(|| AttachedVolume { name, device_path: String::new() }));
         let patch = Patch::Merge(json!({
             "metadata": {"resourceVersion": node.metadata.resource_version},
-            "status": {"volumesAttached": (!listed.is_empty()).then_some(listed)},
+            "status": {"volumesAttached": (!attached.is_empty()).then_some(attached)},
         }));
         ignore_not_found(
             self.client.api::<Node>().patch_status(&node.key().name, &PatchParams::default(), &patch).await,

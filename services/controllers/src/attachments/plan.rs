@@ -22,7 +22,7 @@ const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 pub(super) struct Volume<'a> {
     name: &'a str,
     pub(super) source: &'a CSIPersistentVolumeSource,
-    allows_several_nodes: bool,
+    allows_multi_attach: bool,
 }
 
 pub(super) struct Observed<'a> {
@@ -66,7 +66,7 @@ impl<'a> Volume<'a> {
         Some(Self {
             name: volume.metadata.name.as_deref()?,
             source: spec.csi.as_ref().filter(|source| source.driver != csi::LOCAL_PATH_DRIVER)?,
-            allows_several_nodes: spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")),
+            allows_multi_attach: spec.access_modes.iter().flatten().any(|mode| mode.ends_with("Many")),
         })
     }
 
@@ -85,23 +85,28 @@ impl<'a> Volume<'a> {
     }
 }
 
-/// `unwanted_since` is that of the previous plan.
+/// Plans the next steps. `unwanted_since` comes from the previous plan.
 pub(super) fn plan(
     volume: &Volume<'_>,
     observed: &Observed<'_>,
     unwanted_since: &BTreeMap<String, Instant>,
     now: Instant,
 ) -> Plan {
-    let mut wanted: BTreeMap<&str, Vec<Arc<Consumer>>> = BTreeMap::new();
+    let mut desired: BTreeMap<&str, Vec<Arc<Consumer>>> = BTreeMap::new();
     for pod in &observed.consumers {
         if observed.nodes.find("", pod.node()).is_some_and(|node| is_managed(&node)) {
-            wanted.entry(pod.node()).or_default().push(pod.clone());
+            desired.entry(pod.node()).or_default().push(pod.clone());
         }
     }
-    let is_ours =
-        |one: &&Arc<VolumeAttachment>| one.key().name == csi::attachment_name(volume.source, &one.spec.node_name);
-    let attachments: BTreeMap<&str, &Arc<VolumeAttachment>> =
-        observed.attachments.iter().filter(is_ours).map(|one| (one.spec.node_name.as_str(), one)).collect();
+    let is_for_volume = |attachment: &&Arc<VolumeAttachment>| {
+        attachment.key().name == csi::attachment_name(volume.source, &attachment.spec.node_name)
+    };
+    let attachments: BTreeMap<&str, &Arc<VolumeAttachment>> = observed
+        .attachments
+        .iter()
+        .filter(is_for_volume)
+        .map(|attachment| (attachment.spec.node_name.as_str(), attachment))
+        .collect();
 
     let mut plan = Plan::default();
     // Someone else has deleted these attachments.
@@ -112,8 +117,8 @@ pub(super) fn plan(
         }
     }
     for (&node_name, &attachment) in attachments.iter().filter(|(_, attachment)| !attachment.is_deleting()) {
-        match (observed.nodes.find("", node_name), wanted.get(node_name)) {
-            (Some(node), Some(pods)) => plan.follow(volume, attachment, node, pods),
+        match (observed.nodes.find("", node_name), desired.get(node_name)) {
+            (Some(node), Some(pods)) => plan.report_attach_result(volume, attachment, node, pods),
             (Some(node), None) => {
                 let since = unwanted_since.get(node_name).copied().unwrap_or(now);
                 plan.detach(volume, attachment, node, since, now);
@@ -123,10 +128,10 @@ pub(super) fn plan(
     }
     // A node has the volume until its VolumeAttachment is gone.
     let mut holder = attachments.keys().next().copied();
-    for (&node, pods) in wanted.iter().filter(|(node, _)| !attachments.contains_key(*node)) {
-        match holder.filter(|_| !volume.allows_several_nodes) {
+    for (&node, pods) in desired.iter().filter(|(node, _)| !attachments.contains_key(*node)) {
+        match holder.filter(|_| !volume.allows_multi_attach) {
             Some(holder) => {
-                let message = multi_attach_error(volume, wanted.get(holder).map(Vec::as_slice).unwrap_or_default());
+                let message = multi_attach_error(volume, desired.get(holder).map(Vec::as_slice).unwrap_or_default());
                 plan.notify(pods, || PlannedEvent::warning("FailedAttachVolume", &message));
             }
             None => {
@@ -140,7 +145,13 @@ pub(super) fn plan(
 
 impl Plan {
     /// Reports the attacher's result to the node and its Pods.
-    fn follow(&mut self, volume: &Volume<'_>, attachment: &VolumeAttachment, node: Arc<Node>, pods: &[Arc<Consumer>]) {
+    fn report_attach_result(
+        &mut self,
+        volume: &Volume<'_>,
+        attachment: &VolumeAttachment,
+        node: Arc<Node>,
+        pods: &[Arc<Consumer>],
+    ) {
         let status = attachment.status.clone().unwrap_or_default();
         let name = volume.name;
         if status.attached != csi::is_attached(&node, &volume.unique_name()) {

@@ -78,12 +78,13 @@ impl Case {
 
 #[test]
 fn a_node_may_mount_once_the_attacher_has_succeeded() {
-    let with = |attachment| Case { pods_on: &["a"], attachment, node: node("a", json!({})), ..Case::default() }.steps();
-    assert_eq!(with(None), ["attach a"]);
-    assert!(with(Some(json!({}))).is_empty());
+    let steps_for =
+        |attachment| Case { pods_on: &["a"], attachment, node: node("a", json!({})), ..Case::default() }.steps();
+    assert_eq!(steps_for(None), ["attach a"]);
+    assert!(steps_for(Some(json!({}))).is_empty());
     let failed = json!({"status": {"attached": false, "attachError": {"message": "quota"}}});
-    assert_eq!(with(Some(failed)), ["FailedAttachVolume on-a"]);
-    assert_eq!(with(Some(json!({"status": {"attached": true}}))), ["list a true", "SuccessfulAttachVolume on-a"]);
+    assert_eq!(steps_for(Some(failed)), ["FailedAttachVolume on-a"]);
+    assert_eq!(steps_for(Some(json!({"status": {"attached": true}}))), ["list a true", "SuccessfulAttachVolume on-a"]);
     assert!(Case { pods_on: &["a"], ..Case::default() }.steps().is_empty());
 }
 

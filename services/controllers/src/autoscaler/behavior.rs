@@ -1,4 +1,4 @@
-//! From a recommended replica count to the one that is set: stabilization windows, scaling policies, minimum and maximum.
+//! Applies stabilization windows, scaling policies and the replica bounds to a recommended replica count.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ pub(super) struct Decision {
 }
 
 impl History {
-    /// Without knowledge of the past, the current count is used instead. A worker that takes over an autoscaler therefore waits for a
-    /// whole window before it scales down.
+    /// Seeds the history with the current count, so a worker that takes over an autoscaler waits a full window before
+    /// it scales down.
     pub(super) fn starting_at(now: Timestamp, replicas: i32) -> Self {
         Self { recommendations: vec![(now, replicas)], changes: Vec::new() }
     }
@@ -114,20 +114,20 @@ fn stabilized(recommended: i32, stable: i32) -> Condition {
 }
 
 /// Keeps a count between the autoscaler's minimum and maximum, and between the limits of its scaling rate.
-fn bound(wanted: i32, spec: &HorizontalPodAutoscalerSpec, floor: i32, ceiling: i32) -> (i32, Condition) {
+fn bound(desired: i32, spec: &HorizontalPodAutoscalerSpec, floor: i32, ceiling: i32) -> (i32, Condition) {
     let (min, max) = (spec.min_replicas.unwrap_or(1), spec.max_replicas);
-    let (replicas, reason, message) = if wanted < floor && min < floor {
+    let (replicas, reason, message) = if desired < floor && min < floor {
         (floor, "ScaleDownLimit", "the desired replica count is decreasing faster than the maximum scale rate")
-    } else if wanted < min {
+    } else if desired < min {
         (min, "TooFewReplicas", "the desired replica count is less than the minimum replica count")
-    } else if wanted > ceiling && max > ceiling {
+    } else if desired > ceiling && max > ceiling {
         (ceiling, "ScaleUpLimit", "the desired replica count is increasing faster than the maximum scale rate")
-    } else if wanted > max {
+    } else if desired > max {
         (max, "TooManyReplicas", "the desired replica count is more than the maximum replica count")
     } else {
-        (wanted, "DesiredWithinRange", "the desired count is within the acceptable range")
+        (desired, "DesiredWithinRange", "the desired count is within the acceptable range")
     };
-    (replicas, Condition::new("ScalingLimited", replicas != wanted, reason, message))
+    (replicas, Condition::new("ScalingLimited", replicas != desired, reason, message))
 }
 
 #[cfg(test)]
@@ -152,12 +152,13 @@ mod tests {
     }
 
     #[test]
-    fn by_default_it_doubles_at_most_and_waits_five_minutes_to_shrink() {
+    fn default_behavior_at_most_doubles_and_delays_scale_down() {
         assert_eq!(run(&Value::Null, 2, 15, &[500; 7]), [4, 8, 16, 32, 64, 100, 100]);
         assert_eq!(run(&Value::Null, 10, 100, &[1, 5, 1, 1, 1]), [10, 10, 10, 5, 2]);
     }
 
-    /// The example under "Scaling policies" in Kubernetes' documentation: 80 replicas shrink by 10 %, and by 4 from 40 on.
+    /// The example under "Scaling policies" in Kubernetes' documentation: 80 replicas shrink by 10 %, and by 4 from 40
+    /// on.
     #[test]
     fn the_policy_with_the_largest_change_applies_once_per_period() {
         let policies = json!([{"type": "Pods", "value": 4, "periodSeconds": 60}, {"type": "Percent", "value": 10, "periodSeconds": 60}]);

@@ -11,15 +11,15 @@ pub struct Config {
     #[arg(long = "horizontal-pod-autoscaler-sync-period", value_name = "DURATION", default_value = "15s",
         value_parser = parse_period)]
     pub(super) sync_period: Duration,
-    /// An autoscaler does not scale below its highest recommendation of this period, unless its `behavior` sets another.
+    /// Default stabilization window for scaling down: the highest recommendation within this window is used.
     #[arg(long = "horizontal-pod-autoscaler-downscale-stabilization", value_name = "DURATION", default_value = "5m",
         value_parser = parse_duration)]
     pub(super) downscale_stabilization: Duration,
-    /// The relative deviation of a metric from its target that causes no scaling.
+    /// Minimum relative deviation of a metric from its target that triggers scaling.
     #[arg(long = "horizontal-pod-autoscaler-tolerance", value_name = "RATIO", default_value_t = 0.1,
         value_parser = parse_tolerance)]
     pub(super) tolerance: f64,
-    /// How long after a Pod's start its CPU samples count only if they were taken while it was ready.
+    /// Period after a Pod starts during which its CPU samples count only if they were taken while it was ready.
     #[arg(long = "horizontal-pod-autoscaler-cpu-initialization-period", value_name = "DURATION", default_value = "5m",
         value_parser = parse_duration)]
     pub(super) cpu_initialization_period: Duration,
@@ -36,7 +36,7 @@ fn parse_period(text: &str) -> Result<Duration, String> {
 
 fn parse_tolerance(text: &str) -> Result<f64, String> {
     let ratio = text.parse().ok().filter(|ratio: &f64| ratio.is_finite() && *ratio >= 0.0);
-    ratio.ok_or_else(|| "must be a number that is not negative".to_owned())
+    ratio.ok_or_else(|| "must be a non-negative number".to_owned())
 }
 
 #[cfg(test)]

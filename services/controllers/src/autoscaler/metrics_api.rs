@@ -1,4 +1,5 @@
-//! Clients of the resource, custom and external metrics APIs. Errors are in Kubernetes' words, since they end up in conditions.
+//! Clients of the resource, custom and external metrics APIs. Error texts match upstream's, since they appear in
+//! conditions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -34,14 +35,14 @@ struct List<T> {
 }
 
 #[derive(Default, Deserialize)]
-struct Named {
+struct ObjectName {
     #[serde(default)]
     name: String,
 }
 
 #[derive(Deserialize)]
 struct PodMetrics {
-    metadata: Named,
+    metadata: ObjectName,
     timestamp: Option<Timestamp>,
     #[serde(default)]
     window: String,
@@ -59,7 +60,7 @@ struct ContainerMetrics {
 #[serde(rename_all = "camelCase")]
 struct MetricValue {
     #[serde(default)]
-    described_object: Named,
+    described_object: ObjectName,
     value: Quantity,
 }
 
@@ -79,7 +80,7 @@ impl MetricsApi<'_> {
     }
 
     /// Each Pod's value of a custom metric.
-    pub(super) async fn of_pods(&self, metric: &MetricIdentifier) -> Result<Samples, String> {
+    pub(super) async fn pods_metric(&self, metric: &MetricIdentifier) -> Result<Samples, String> {
         let values = self.custom("pods", Some("*"), metric).await?;
         let sample =
             |value: &Quantity| Sample { value: value.milli_value(), at: Timestamp::MAX, window: Duration::ZERO };
@@ -87,13 +88,13 @@ impl MetricsApi<'_> {
     }
 
     /// A custom metric of one object.
-    pub(super) async fn of_object(
+    pub(super) async fn object_metric(
         &self,
         object: &CrossVersionObjectReference,
         metric: &MetricIdentifier,
     ) -> Result<i64, String> {
         let api_version = object.api_version.as_deref().unwrap_or("v1");
-        // Whatever name it gives, an autoscaler reads the metrics of its own namespace only.
+        // An autoscaler can read only its own namespace's metrics, regardless of the name it specifies.
         let values = if (api_version, object.kind.as_str()) == ("v1", "Namespace") {
             self.custom("metrics", None, metric).await?
         } else {
@@ -103,10 +104,10 @@ impl MetricsApi<'_> {
             self.custom(&resource.group_resource(), Some(&escape(&object.name)), metric).await?
         };
         match values.as_slice() {
-            [one] => Ok(one.value.milli_value()),
-            all => Err(format!(
+            [item] => Ok(item.value.milli_value()),
+            items => Err(format!(
                 "the custom metrics API server returned {} results when we asked for exactly one",
-                all.len()
+                items.len()
             )),
         }
     }
@@ -161,9 +162,12 @@ impl MetricsApi<'_> {
 
 impl PodMetrics {
     /// `None` unless every container that counts has a value.
-    fn sample(&self, resource: &str, only: Option<&str>) -> Option<Sample> {
-        let counted =
-            self.containers.iter().flatten().filter(|container| only.is_none_or(|name| name == container.name));
+    fn sample(&self, resource: &str, container_name: Option<&str>) -> Option<Sample> {
+        let counted = self
+            .containers
+            .iter()
+            .flatten()
+            .filter(|container| container_name.is_none_or(|name| name == container.name));
         let values = counted.map(|container| Some(container.usage.as_ref()?.get(resource)?.milli_value()));
         let value = values.collect::<Option<Vec<_>>>()?.into_iter().reduce(i64::saturating_add)?;
         let window = duration::parse(&self.window).ok().and_then(|nanoseconds| u64::try_from(nanoseconds).ok());
@@ -175,7 +179,7 @@ impl PodMetrics {
     }
 }
 
-/// Words a missing or unavailable API as client-go does, which names the resource. An adapter's own message is kept.
+/// Formats a missing or unavailable API as client-go does, naming the resource. An adapter's own message is preserved.
 fn describe(error: &Error, resource: &str) -> String {
     const NOT_FOUND: &str = "the server could not find the requested resource";
     const UNAVAILABLE: &str = "the server is currently unable to handle the request";
@@ -189,7 +193,7 @@ fn describe(error: &Error, resource: &str) -> String {
 }
 
 fn series_selector(metric: &MetricIdentifier) -> String {
-    metric.selector.as_ref().map(|labels| escape(&selector::of(labels).to_string())).unwrap_or_default()
+    metric.selector.as_ref().map(|labels| escape(&selector::from_typed(labels).to_string())).unwrap_or_default()
 }
 
 fn escape(text: &str) -> String {

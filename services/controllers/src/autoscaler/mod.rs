@@ -1,15 +1,16 @@
 //! HorizontalPodAutoscalers: setting a workload's replica count from its metrics.
 //!
-//! Each autoscaler is evaluated when its spec changes and then once per sync period. [`proposal`] turns each metric into a count,
-//! [`plan`] combines them, and [`behavior`] limits the result by what [`memory`] holds of the recent past.
+//! Each autoscaler is evaluated when its spec changes and then once per sync period. [`proposal`] turns each metric
+//! into a count, [`plan`] combines them, and [`behavior`] limits the result using the recent history stored in
+//! [`state`].
 
 mod behavior;
 mod config;
-mod memory;
 mod metrics_api;
 mod plan;
 mod proposal;
 mod replicas;
+mod state;
 mod status;
 mod target;
 
@@ -21,18 +22,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{HorizontalPodAutoscaler, HorizontalPodAutoscalerStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use trireme_client::{
-    Action, Change, Client, Clock, Controller, EventRecorder, EventType, Known as _, Object, ObjectKey, PostParams,
-    ReconcileError, Reconciler, Store, context,
+    Action, Change, Client, Clock, Controller, EventRecorder, EventType, Object, ObjectKey, PostParams, ReconcileError,
+    Reconciler, Store, TypedResource as _, context,
 };
 use trireme_machinery::labels::Selector;
 use trireme_service::actor::{self, Address, Limits};
 
 use self::behavior::History;
 pub(crate) use self::config::Config;
-use self::memory::{Load, Memory, Neighbors, Record, Save};
 use self::metrics_api::MetricsApi;
 use self::plan::Step;
 use self::replicas::Workload;
+use self::state::{AutoscalerState, ListSelectors, Load, Record, Save};
 use self::status::Condition;
 use self::target::Target;
 use crate::cluster::Cluster;
@@ -45,7 +46,7 @@ struct Autoscalers {
     events: EventRecorder,
     autoscalers: Store<HorizontalPodAutoscaler>,
     pods: Store<Pod>,
-    memory: Address<Memory>,
+    state: Address<AutoscalerState>,
     config: Config,
     clock: Clock,
 }
@@ -68,7 +69,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         events: cluster.events("horizontal-pod-autoscaler"),
         autoscalers: autoscalers.store(),
         pods: pods.store(),
-        memory: actor::spawn("autoscaler memory", move || Memory::new(expiry), Limits::default()),
+        state: actor::spawn("autoscaler memory", move || AutoscalerState::new(expiry), Limits::default()),
         config,
         clock: cluster.clock.clone(),
     };
@@ -91,8 +92,8 @@ impl Reconciler for Autoscalers {
     }
 }
 
-/// One evaluation of one autoscaler. A missing target or metric is reported in the status and is not an error, so that it is
-/// retried after a sync period and not after a growing backoff.
+/// One evaluation of one autoscaler. A missing target or metric is reported in the status and is not an error, so that
+/// it is retried after a sync period and not after a growing backoff.
 struct Evaluation<'a> {
     shared: &'a Autoscalers,
     autoscaler: &'a HorizontalPodAutoscaler,
@@ -109,62 +110,72 @@ impl Evaluation<'_> {
             Err(error) => {
                 self.warn("FailedGetScale", error.to_string());
                 let message = format!("the HPA controller was unable to get the target's current scale: {error}");
-                self.set(Condition::able_to_scale(false, "FailedGetScale", message));
+                self.set_condition(Condition::able_to_scale(false, "FailedGetScale", message));
                 return Ok(period);
             }
         };
         let message = "the HPA controller was able to get the target's current scale";
-        self.set(Condition::able_to_scale(true, "SucceededGetScale", message));
+        self.set_condition(Condition::able_to_scale(true, "SucceededGetScale", message));
         let current = target.replicas();
         self.status.current_replicas = count(current);
         self.status.observed_generation = self.autoscaler.metadata.generation;
         self.status.current_metrics = None;
 
-        let mut record = self.record(&target).await?;
+        let mut record = self.load_record(&target).await?;
         let step = plan::step(spec, current, status::is_scaled_to_zero(&self.status));
-        let wanted = match step {
+        let desired = match step {
             Step::Disabled => {
                 let message = "scaling is disabled since the replica count of the target is zero";
-                self.set(Condition::scaling_active(false, "ScalingDisabled", message));
+                self.set_condition(Condition::scaling_active(false, "ScalingDisabled", message));
                 Some((0, String::new()))
             }
-            Step::Correct { replicas, reason } => Some((replicas, reason.to_owned())),
-            Step::Measure => self.measure(&target, &mut record).await?,
+            Step::Clamp { replicas, reason } => Some((replicas, reason.to_owned())),
+            Step::UseMetrics => self.compute_replicas(&target, &mut record).await?,
         };
         let mut next = period;
-        match wanted {
+        match desired {
             Some((replicas, _)) if replicas == current => self.status.desired_replicas = current,
             Some((replicas, reason)) if self.rescale(&mut target, replicas, &reason).await => {
                 record.history.record_change(self.now, current, replicas);
                 // A correction consulted no metric, so the status would show none for a whole period.
-                if step != Step::Measure {
+                if step != Step::UseMetrics {
                     next = period.min(Duration::from_millis(100));
                 }
             }
             _ => {}
         }
-        self.shared.memory.send(Save(key, record)).await.map_err(ReconcileError::other)?;
+        self.shared.state.send(Save(key, record)).await.map_err(ReconcileError::other)?;
         Ok(next)
     }
 
-    async fn record(&self, target: &Target) -> Result<Record, ReconcileError> {
+    async fn load_record(&self, target: &Target) -> Result<Record, ReconcileError> {
         let (uid, epoch) = (self.autoscaler.uid().to_owned(), context::current_fence().map(|fence| fence.epoch));
-        let known = self.shared.memory.send(Load(self.autoscaler.key())).await.map_err(ReconcileError::other)?;
-        let history = match known.filter(|known| known.uid == uid && known.epoch == epoch) {
-            Some(known) => known.history,
+        let stored = self.shared.state.send(Load(self.autoscaler.key())).await.map_err(ReconcileError::other)?;
+        let history = match stored.filter(|stored| stored.uid == uid && stored.epoch == epoch) {
+            Some(stored) => stored.history,
             None => History::starting_at(self.now, target.replicas()),
         };
         let selector = Selector::parse(target.selector()).ok().filter(|selector| !selector.is_empty());
         Ok(Record { uid, epoch, history, selector })
     }
 
-    /// The count that the metrics ask for and the reason for it, or `None` if they cannot be evaluated.
-    async fn measure(&mut self, target: &Target, record: &mut Record) -> Result<Option<(i32, String)>, ReconcileError> {
+    /// The desired replica count and the reason for it, or `None` if the metrics cannot be evaluated.
+    async fn compute_replicas(
+        &mut self,
+        target: &Target,
+        record: &mut Record,
+    ) -> Result<Option<(i32, String)>, ReconcileError> {
         let Some(pods) = self.pods(target, record.selector.as_ref()).await? else { return Ok(None) };
         let (spec, config, current) = (&self.autoscaler.spec, self.shared.config, target.replicas());
         let tolerance = plan::tolerance(spec, config.tolerance);
-        let workload =
-            Workload { replicas: current, existing: target.existing(), pods, tolerance, config, now: self.now };
+        let workload = Workload {
+            replicas: current,
+            status_replicas: target.status_replicas(),
+            pods,
+            tolerance,
+            config,
+            now: self.now,
+        };
         let api = MetricsApi {
             client: &self.shared.client,
             namespace: &self.autoscaler.key().namespace,
@@ -176,14 +187,14 @@ impl Evaluation<'_> {
         let recommendation = plan::recommend(&results, current);
         recommendation.events.iter().for_each(|event| event.record(&self.shared.events, self.autoscaler));
         self.status.current_metrics = Some(recommendation.statuses);
-        self.set(recommendation.condition);
+        self.set_condition(recommendation.condition);
         let Some((recommended, reason)) = recommendation.replicas else { return Ok(None) };
         let decision = record.history.decide(spec, config.downscale_stabilization, (current, recommended), self.now);
-        decision.conditions.into_iter().for_each(|condition| self.set(condition));
+        decision.conditions.into_iter().for_each(|condition| self.set_condition(condition));
         Ok(Some((decision.replicas, reason)))
     }
 
-    /// The target's Pods, or `None` if it is not certain which Pods this autoscaler alone controls.
+    /// The target's Pods, or `None` if the selector is missing or another autoscaler selects the same Pods.
     async fn pods(
         &mut self,
         target: &Target,
@@ -192,7 +203,7 @@ impl Evaluation<'_> {
         let key = self.autoscaler.key();
         let Some(selector) = selector else {
             self.warn("SelectorRequired", "selector is required");
-            self.set(Condition::scaling_active(
+            self.set_condition(Condition::scaling_active(
                 false,
                 "InvalidSelector",
                 "the HPA target's scale is missing a selector",
@@ -201,18 +212,18 @@ impl Evaluation<'_> {
         };
         let pods = label_index::select(&self.shared.pods, &key.namespace, selector);
 
-        let neighbors = self.shared.memory.send(Neighbors(key.clone())).await.map_err(ReconcileError::other)?;
-        let rival = neighbors.into_iter().find(|(other, selector)| {
+        let others = self.shared.state.send(ListSelectors(key.clone())).await.map_err(ReconcileError::other)?;
+        let conflicting = others.into_iter().find(|(other, selector)| {
             self.shared.autoscalers.get(other).is_some()
                 && pods.iter().any(|pod| selector.matches(&pod.metadata.labels))
         });
-        let Some((rival, _)) = rival else { return Ok(Some(pods)) };
+        let Some((conflicting, _)) = conflicting else { return Ok(Some(pods)) };
         let message = format!(
-            "pods by selector {} are controlled by more than one HPA (e.g. [{key} {rival}])",
+            "pods by selector {} are controlled by more than one HPA (e.g. [{key} {conflicting}])",
             target.selector()
         );
         self.warn("AmbiguousSelector", &message);
-        self.set(Condition::scaling_active(false, "AmbiguousSelector", message));
+        self.set_condition(Condition::scaling_active(false, "AmbiguousSelector", message));
         Ok(None)
     }
 
@@ -222,19 +233,19 @@ impl Evaluation<'_> {
         if let Err(error) = target.resize(replicas).await {
             self.warn("FailedRescale", format!("{summary}; error: {error}"));
             let message = format!("the HPA controller was unable to update the target scale: {error}");
-            self.set(Condition::able_to_scale(false, "FailedUpdateScale", message));
+            self.set_condition(Condition::able_to_scale(false, "FailedUpdateScale", message));
             return false;
         }
         self.shared.events.event(self.autoscaler, EventType::Normal, "SuccessfulRescale", summary);
         let message = format!("the HPA controller was able to update the target scale to {replicas}");
-        self.set(Condition::able_to_scale(true, "SucceededRescale", message));
-        self.set(Condition::scaled_to_zero(replicas == 0));
+        self.set_condition(Condition::able_to_scale(true, "SucceededRescale", message));
+        self.set_condition(Condition::scaled_to_zero(replicas == 0));
         self.status.desired_replicas = replicas;
         self.status.last_scale_time = Some(Time(self.shared.clock.now_seconds()));
         true
     }
 
-    fn set(&mut self, condition: Condition) {
+    fn set_condition(&mut self, condition: Condition) {
         condition.set(&mut self.status, self.shared.clock.now_seconds());
     }
 

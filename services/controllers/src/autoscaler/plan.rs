@@ -1,4 +1,4 @@
-//! The decisions of one evaluation: whether to consult the metrics, and what they add up to.
+//! The decisions of one evaluation: whether to consult the metrics, and how to combine them.
 
 use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerSpec, MetricStatus};
 
@@ -7,17 +7,17 @@ use super::replicas::{Tolerance, milli};
 use super::status::Condition;
 use crate::common::effects::PlannedEvent;
 
-/// What the target's current count calls for.
+/// The next step, given the target's current replica count.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Step {
     /// A user has scaled the target to zero, which switches autoscaling off.
     Disabled,
     /// The count is outside the autoscaler's range.
-    Correct {
+    Clamp {
         replicas: i32,
         reason: &'static str,
     },
-    Measure,
+    UseMetrics,
 }
 
 pub(super) fn step(spec: &HorizontalPodAutoscalerSpec, current: i32, scaled_to_zero: bool) -> Step {
@@ -25,22 +25,22 @@ pub(super) fn step(spec: &HorizontalPodAutoscalerSpec, current: i32, scaled_to_z
     if current == 0 && !scaled_to_zero {
         Step::Disabled
     } else if current > spec.max_replicas {
-        Step::Correct { replicas: spec.max_replicas, reason: "Current number of replicas above Spec.MaxReplicas" }
+        Step::Clamp { replicas: spec.max_replicas, reason: "Current number of replicas above Spec.MaxReplicas" }
     } else if current < min {
-        Step::Correct { replicas: min, reason: "Current number of replicas below Spec.MinReplicas" }
+        Step::Clamp { replicas: min, reason: "Current number of replicas below Spec.MinReplicas" }
     } else {
-        Step::Measure
+        Step::UseMetrics
     }
 }
 
 pub(super) fn tolerance(spec: &HorizontalPodAutoscalerSpec, default: f64) -> Tolerance {
-    let of = |rules: Option<&HPAScalingRules>| {
+    let from_rules = |rules: Option<&HPAScalingRules>| {
         rules.and_then(|rules| rules.tolerance.as_ref()).map_or(default, |tolerance| milli(tolerance) as f64 / 1000.0)
     };
     let behavior = spec.behavior.as_ref();
     Tolerance {
-        down: of(behavior.and_then(|b| b.scale_down.as_ref())),
-        up: of(behavior.and_then(|b| b.scale_up.as_ref())),
+        down: from_rules(behavior.and_then(|b| b.scale_down.as_ref())),
+        up: from_rules(behavior.and_then(|b| b.scale_up.as_ref())),
     }
 }
 
@@ -53,7 +53,8 @@ pub(super) struct Recommendation {
     pub(super) events: Vec<PlannedEvent>,
 }
 
-/// The highest proposal wins. While a metric fails the others may scale up, but not down: the failed one might ask for more.
+/// The highest proposal wins. While one metric fails the others may scale up, but not down: the failed one might need
+/// more replicas.
 pub(super) fn recommend(results: &[Result<Proposal, Failure>], current: i32) -> Recommendation {
     let statuses = results.iter().map(|result| result.as_ref().map(|p| p.status.clone()).unwrap_or_default()).collect();
     let failures: Vec<&Failure> = results.iter().filter_map(|result| result.as_ref().err()).collect();
@@ -96,9 +97,9 @@ mod tests {
         let spec =
             |min| serde_json::from_value(json!({"scaleTargetRef": {}, "minReplicas": min, "maxReplicas": 5})).unwrap();
         assert_eq!(step(&spec(0), 0, false), Step::Disabled);
-        assert_eq!(step(&spec(0), 0, true), Step::Measure);
-        assert!(matches!(step(&spec(2), 0, true), Step::Correct { replicas: 2, .. }));
-        assert!(matches!(step(&spec(2), 9, false), Step::Correct { replicas: 5, .. }));
+        assert_eq!(step(&spec(0), 0, true), Step::UseMetrics);
+        assert!(matches!(step(&spec(2), 0, true), Step::Clamp { replicas: 2, .. }));
+        assert!(matches!(step(&spec(2), 9, false), Step::Clamp { replicas: 5, .. }));
     }
 
     #[test]

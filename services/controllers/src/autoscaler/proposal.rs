@@ -11,7 +11,7 @@ use trireme_machinery::quantity::{self, Format};
 use super::metrics_api::MetricsApi;
 use super::replicas::{Goal, Workload, milli};
 
-/// The replica count that a metric asks for.
+/// The replica count that one metric proposes.
 pub(super) struct Proposal {
     pub(super) replicas: i32,
     /// The metric, as events and conditions name it.
@@ -31,15 +31,15 @@ pub(super) async fn propose(spec: &MetricSpec, api: &MetricsApi<'_>, workload: &
     let mut status = MetricStatus { type_: spec.type_.clone(), ..MetricStatus::default() };
     let failed = |reason, subject: String| move |message| Failure { reason, subject, message };
     let (replicas, name) = if let Some(source) = &spec.resource {
-        let measured = resource(&source.name, None, &source.target, api, workload).await;
-        let Measured { replicas, name, current } =
-            measured.map_err(failed("FailedGetResourceMetric", format!("{} resource", source.name)))?;
+        let measurement = resource(&source.name, None, &source.target, api, workload).await;
+        let Measurement { replicas, name, current } =
+            measurement.map_err(failed("FailedGetResourceMetric", format!("{} resource", source.name)))?;
         status.resource = Some(ResourceMetricStatus { name: source.name.clone(), current });
         (replicas, name)
     } else if let Some(source) = &spec.container_resource {
-        let measured = resource(&source.name, Some(&source.container), &source.target, api, workload).await;
-        let Measured { replicas, name, current } =
-            measured.map_err(failed("FailedGetContainerResourceMetric", format!("{} container", source.container)))?;
+        let measurement = resource(&source.name, Some(&source.container), &source.target, api, workload).await;
+        let Measurement { replicas, name, current } = measurement
+            .map_err(failed("FailedGetContainerResourceMetric", format!("{} container", source.container)))?;
         status.container_resource = Some(ContainerResourceMetricStatus {
             name: source.name.clone(),
             container: source.container.clone(),
@@ -47,12 +47,12 @@ pub(super) async fn propose(spec: &MetricSpec, api: &MetricsApi<'_>, workload: &
         });
         (replicas, name)
     } else if let Some(source) = &spec.pods {
-        let Measured { replicas, name, current } =
+        let Measurement { replicas, name, current } =
             pods(source, api, workload).await.map_err(failed("FailedGetPodsMetric", "pods".to_owned()))?;
         status.pods = Some(PodsMetricStatus { metric: source.metric.clone(), current });
         (replicas, name)
     } else if let Some(source) = &spec.object {
-        let Measured { replicas, name, current } =
+        let Measurement { replicas, name, current } =
             object(source, api, workload).await.map_err(failed("FailedGetObjectMetric", "object".to_owned()))?;
         status.object = Some(ObjectMetricStatus {
             described_object: source.described_object.clone(),
@@ -61,7 +61,7 @@ pub(super) async fn propose(spec: &MetricSpec, api: &MetricsApi<'_>, workload: &
         });
         (replicas, name)
     } else if let Some(source) = &spec.external {
-        let Measured { replicas, name, current } = external(source, api, workload)
+        let Measurement { replicas, name, current } = external(source, api, workload)
             .await
             .map_err(failed("FailedGetExternalMetric", format!("{} external", source.metric.name)))?;
         status.external = Some(ExternalMetricStatus { metric: source.metric.clone(), current });
@@ -75,7 +75,7 @@ pub(super) async fn propose(spec: &MetricSpec, api: &MetricsApi<'_>, workload: &
     Ok(Proposal { replicas, name, status })
 }
 
-struct Measured {
+struct Measurement {
     replicas: i32,
     name: String,
     current: MetricValueStatus,
@@ -87,7 +87,7 @@ async fn resource(
     target: &MetricTarget,
     api: &MetricsApi<'_>,
     workload: &Workload,
-) -> Result<Measured, String> {
+) -> Result<Measurement, String> {
     let (goal, measure, name) = match (&target.average_value, target.average_utilization) {
         (Some(value), _) => (Goal::AverageValue(milli(value)), "usage", format!("{resource} resource")),
         (None, Some(percent)) => {
@@ -107,69 +107,76 @@ async fn resource(
         .map_err(|error| format!("failed to get {resource} {measure}: {error}"))?;
     let format = if resource == "memory" { Format::BinarySi } else { Format::DecimalSi };
     let current = MetricValueStatus { average_utilization: estimate.utilization, ..average(estimate.average, format) };
-    Ok(Measured { replicas: estimate.replicas, name, current })
+    Ok(Measurement { replicas: estimate.replicas, name, current })
 }
 
-async fn pods(source: &PodsMetricSource, api: &MetricsApi<'_>, workload: &Workload) -> Result<Measured, String> {
+async fn pods(source: &PodsMetricSource, api: &MetricsApi<'_>, workload: &Workload) -> Result<Measurement, String> {
     let metric = &source.metric.name;
     let target =
         source.target.average_value.as_ref().ok_or("invalid pods metric source: no average value target was set")?;
     let samples =
-        api.of_pods(&source.metric).await.map_err(|error| format!("unable to get metric {metric}: {error}"))?;
+        api.pods_metric(&source.metric).await.map_err(|error| format!("unable to get metric {metric}: {error}"))?;
     let estimate = workload.per_pod(&samples, Goal::AverageValue(milli(target)), false)?;
     let current = average(estimate.average, Format::DecimalSi);
-    Ok(Measured { replicas: estimate.replicas, name: format!("pods metric {metric}"), current })
+    Ok(Measurement { replicas: estimate.replicas, name: format!("pods metric {metric}"), current })
 }
 
-async fn object(source: &ObjectMetricSource, api: &MetricsApi<'_>, workload: &Workload) -> Result<Measured, String> {
+async fn object(source: &ObjectMetricSource, api: &MetricsApi<'_>, workload: &Workload) -> Result<Measurement, String> {
     let (metric, object) = (&source.metric.name, &source.described_object);
-    let value = api.of_object(object, &source.metric).await.map_err(|error| {
+    let value = api.object_metric(object, &source.metric).await.map_err(|error| {
         format!("unable to get metric {metric} on {} {}/{}: {error}", object.kind, api.namespace, object.name)
     })?;
     let is_average = source.target.type_ == "AverageValue";
-    whole(value, &source.target, is_average, format!("{} metric {metric}", object.kind), workload)
+    from_total(value, &source.target, is_average, format!("{} metric {metric}", object.kind), workload)
 }
 
 async fn external(
     source: &ExternalMetricSource,
     api: &MetricsApi<'_>,
     workload: &Workload,
-) -> Result<Measured, String> {
+) -> Result<Measurement, String> {
     let metric = &source.metric.name;
     let value = api.external(&source.metric).await;
     let value = value.map_err(|error| format!("unable to get external metric {}/{metric}: {error}", api.namespace))?;
-    whole(value, &source.target, source.target.average_value.is_some(), format!("external metric {metric}"), workload)
+    from_total(
+        value,
+        &source.target,
+        source.target.average_value.is_some(),
+        format!("external metric {metric}"),
+        workload,
+    )
 }
 
-/// For a metric that has one value for the whole workload.
-fn whole(
+/// Evaluates a metric that has a single value for the whole workload.
+fn from_total(
     value: i64,
     target: &MetricTarget,
     is_average: bool,
     name: String,
     workload: &Workload,
-) -> Result<Measured, String> {
+) -> Result<Measurement, String> {
     let goal = if is_average { &target.average_value } else { &target.value };
     let goal = goal
         .as_ref()
         .map(milli)
         .ok_or("invalid metric source: neither a value target nor an average value target was set")?;
     if is_average {
-        let estimate = workload.for_share(value, goal);
-        return Ok(Measured {
+        let estimate = workload.for_average_value(value, goal);
+        return Ok(Measurement {
             replicas: estimate.replicas,
             name,
             current: average(estimate.average, Format::DecimalSi),
         });
     }
-    let current = MetricValueStatus { value: Some(amount(value, Format::DecimalSi)), ..MetricValueStatus::default() };
-    Ok(Measured { replicas: workload.for_value(value, goal)?, name, current })
+    let current =
+        MetricValueStatus { value: Some(to_quantity(value, Format::DecimalSi)), ..MetricValueStatus::default() };
+    Ok(Measurement { replicas: workload.for_value(value, goal)?, name, current })
 }
 
 fn average(milli: i64, format: Format) -> MetricValueStatus {
-    MetricValueStatus { average_value: Some(amount(milli, format)), ..MetricValueStatus::default() }
+    MetricValueStatus { average_value: Some(to_quantity(milli, format)), ..MetricValueStatus::default() }
 }
 
-fn amount(milli: i64, format: Format) -> Quantity {
+fn to_quantity(milli: i64, format: Format) -> Quantity {
     Quantity(quantity::Quantity::from_milli(milli, format).to_string())
 }

@@ -1,4 +1,4 @@
-//! The replica count that one metric asks for. All amounts are in thousandths.
+//! Calculates the replica count for one metric. All amounts are in milli-units.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::slim::Pod;
 
 const NO_PODS: &str = "no pods returned by selector while calculating replica count";
 
-/// One Pod's value of a metric, averaged over the `window` that ends `at`.
+/// One Pod's value of a metric, averaged over the `window` that ends at the time `at`.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sample {
     pub(super) value: i64,
@@ -40,7 +40,7 @@ impl Tolerance {
     }
 }
 
-/// What a per-Pod metric should be.
+/// The target value of a per-Pod metric.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Goal<'a> {
     AverageValue(i64),
@@ -60,19 +60,19 @@ pub(super) struct Estimate {
     pub(super) utilization: Option<i32>,
 }
 
-/// The scale target as it is now.
+/// The current state of the scale target.
 pub(super) struct Workload {
     /// `spec.replicas` of its Scale.
     pub(super) replicas: i32,
     /// `status.replicas` of its Scale.
-    pub(super) existing: i32,
+    pub(super) status_replicas: i32,
     pub(super) pods: Vec<Arc<Pod>>,
     pub(super) tolerance: Tolerance,
     pub(super) config: Config,
     pub(super) now: Timestamp,
 }
 
-/// What one Pod uses, and its request if the goal is a utilization.
+/// One Pod's usage, and its request if the goal is a utilization.
 #[derive(Clone, Copy)]
 struct Usage {
     value: i64,
@@ -80,7 +80,8 @@ struct Usage {
 }
 
 impl Workload {
-    /// For a metric that each Pod reports. Unready Pods and Pods without a sample can only dampen a change, never cause one.
+    /// For a metric that each Pod reports. Unready Pods and Pods without a sample can only dampen a change, never cause
+    /// one.
     pub(super) fn per_pod(&self, samples: &Samples, goal: Goal<'_>, is_cpu: bool) -> Result<Estimate, String> {
         if self.pods.is_empty() {
             return Err(NO_PODS.to_owned());
@@ -122,7 +123,7 @@ impl Workload {
         }))
     }
 
-    /// For a metric of the whole workload that should have the value `target`.
+    /// For a workload-wide metric with a `Value` target.
     pub(super) fn for_value(&self, value: i64, target: i64) -> Result<i32, String> {
         let ratio = value as f64 / target as f64;
         if self.replicas == 0 {
@@ -135,13 +136,13 @@ impl Workload {
         Ok(self.scaled(ratio, total(ready)))
     }
 
-    /// For a metric of the whole workload of which each Pod should have the share `target`.
-    pub(super) fn for_share(&self, value: i64, target: i64) -> Estimate {
+    /// For a workload-wide metric with an `AverageValue` target, which is per Pod.
+    pub(super) fn for_average_value(&self, value: i64, target: i64) -> Estimate {
         let needed = value as f64 / target as f64;
-        let is_close = self.tolerance.covers(needed / f64::from(self.existing));
+        let is_within_tolerance = self.tolerance.covers(needed / f64::from(self.status_replicas));
         Estimate {
-            replicas: if is_close { self.existing } else { needed.ceil() as i32 },
-            average: (value as f64 / f64::from(self.existing.max(1))).ceil() as i64,
+            replicas: if is_within_tolerance { self.status_replicas } else { needed.ceil() as i32 },
+            average: (value as f64 / f64::from(self.status_replicas.max(1))).ceil() as i64,
             utilization: None,
         }
     }
@@ -154,14 +155,14 @@ impl Workload {
     fn is_starting(&self, pod: &Pod, sample: &Sample) -> bool {
         let started = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
         let (Some(ready), Some(started)) = (conditions::of_pod(pod, "Ready"), started) else { return true };
-        let changed = ready.last_transition_time.as_ref().map_or(Timestamp::MIN, |time| time.0);
+        let ready_changed_at = ready.last_transition_time.as_ref().map_or(Timestamp::MIN, |time| time.0);
         let is_within = |later: Timestamp, period: Duration, earlier: Timestamp| {
             later.duration_since(earlier).as_secs_f64() < period.as_secs_f64()
         };
         if is_within(self.now, self.config.cpu_initialization_period, started.0) {
-            ready.status == "False" || is_within(sample.at, sample.window, changed)
+            ready.status == "False" || is_within(sample.at, sample.window, ready_changed_at)
         } else {
-            ready.status == "False" && is_within(changed, self.config.initial_readiness_delay, started.0)
+            ready.status == "False" && is_within(ready_changed_at, self.config.initial_readiness_delay, started.0)
         }
     }
 }
@@ -194,10 +195,10 @@ impl Goal<'_> {
     fn request(self, pod: &Pod) -> Result<i64, String> {
         let (Self::Utilization { resource, container, .. }, Some(spec)) = (self, &pod.spec) else { return Ok(0) };
         let pod_name = pod.metadata.name.as_deref().unwrap_or_default();
-        let of = |resources: &Option<ResourceRequirements>| {
+        let request_in = |resources: &Option<ResourceRequirements>| {
             Some(milli(resources.as_ref()?.requests.as_ref()?.get(resource)?))
         };
-        if let Some(request) = of(&spec.resources).filter(|_| container.is_none()) {
+        if let Some(request) = request_in(&spec.resources).filter(|_| container.is_none()) {
             let overhead = spec.overhead.as_ref().and_then(|overhead| overhead.get(resource));
             return Ok(request.saturating_add(overhead.map_or(0, milli)));
         }
@@ -207,7 +208,7 @@ impl Goal<'_> {
         if let (Some(name), None) = (container, counted.peek()) {
             return Err(format!("container {name} not found in Pod {pod_name}"));
         }
-        counted.try_fold(0_i64, |sum, container| match of(&container.resources) {
+        counted.try_fold(0_i64, |sum, container| match request_in(&container.resources) {
             Some(request) => Ok(sum.saturating_add(request)),
             None => Err(format!("missing request for {resource} in container {} of Pod {pod_name}", container.name)),
         })
@@ -235,19 +236,19 @@ mod tests {
 
     /// A Pod that requests one CPU, by its state and its usage in millicores.
     #[derive(Clone, Copy)]
-    enum Member {
+    enum TestPod {
         Ready(i64),
         Starting(i64),
         Unmeasured,
         Failed(i64),
     }
-    use Member::{Failed, Ready, Starting, Unmeasured};
+    use TestPod::{Failed, Ready, Starting, Unmeasured};
 
-    fn workload(members: &[Member]) -> (Workload, Samples) {
+    fn workload(states: &[TestPod]) -> (Workload, Samples) {
         let now: Timestamp = "2026-01-01T01:00:00Z".parse().unwrap();
         let (mut pods, mut samples) = (Vec::new(), Samples::new());
-        for (index, member) in members.iter().enumerate() {
-            let (phase, ready, since, value) = match *member {
+        for (index, state) in states.iter().enumerate() {
+            let (phase, ready, since, value) = match *state {
                 Ready(value) => ("Running", "True", "2026-01-01T00:00:00Z", Some(value)),
                 Starting(value) => ("Running", "True", "2026-01-01T00:59:55Z", Some(value)),
                 Unmeasured => ("Running", "True", "2026-01-01T00:00:00Z", None),
@@ -264,13 +265,13 @@ mod tests {
                 value.map(|value| (format!("p{index}"), Sample { value, at: now, window: Duration::from_secs(15) })),
             );
         }
-        let (replicas, tolerance) = (total(members), Tolerance { down: 0.1, up: 0.1 });
-        (Workload { replicas, existing: replicas, pods, tolerance, config: Config::default(), now }, samples)
+        let (replicas, tolerance) = (total(states), Tolerance { down: 0.1, up: 0.1 });
+        (Workload { replicas, status_replicas: replicas, pods, tolerance, config: Config::default(), now }, samples)
     }
 
     #[test]
     fn cpu_utilization_sets_the_count() {
-        for (case, members, expected) in [
+        for (case, states, expected) in [
             ("twice the target", &[Ready(1000), Ready(1000)][..], 4),
             ("half the target", &[Ready(250); 4], 2),
             ("within the tolerance", &[Ready(540); 3], 3),
@@ -280,7 +281,7 @@ mod tests {
             ("and can cancel that change too", &[Ready(400), Unmeasured], 2),
             ("a failed Pod is ignored", &[Ready(1500), Failed(9000)], 3),
         ] {
-            let (workload, samples) = workload(members);
+            let (workload, samples) = workload(states);
             assert_eq!(workload.per_pod(&samples, HALF_THE_REQUEST, true).unwrap().replicas, expected, "{case}");
         }
     }
@@ -306,12 +307,18 @@ mod tests {
 
     #[test]
     fn metrics_of_the_whole_workload_scale_from_zero_and_saturate() {
-        let (three, _) = workload(&[Ready(0); 3]);
-        assert_eq!(three.for_value(20_000, 15_000), Ok(4));
-        assert_eq!(three.for_value(i64::MAX, 1), Ok(i32::MAX));
-        assert_eq!(three.for_share(15_000, 3000), Estimate { replicas: 5, average: 5000, utilization: None });
-        let (none, _) = workload(&[]);
-        assert_eq!(none.for_value(2500, 1000), Ok(3));
-        assert_eq!((none.for_share(2500, 1000).replicas, none.for_share(0, 1000).replicas), (3, 0));
+        let (three_pods, _) = workload(&[Ready(0); 3]);
+        assert_eq!(three_pods.for_value(20_000, 15_000), Ok(4));
+        assert_eq!(three_pods.for_value(i64::MAX, 1), Ok(i32::MAX));
+        assert_eq!(
+            three_pods.for_average_value(15_000, 3000),
+            Estimate { replicas: 5, average: 5000, utilization: None }
+        );
+        let (no_pods, _) = workload(&[]);
+        assert_eq!(no_pods.for_value(2500, 1000), Ok(3));
+        assert_eq!(
+            (no_pods.for_average_value(2500, 1000).replicas, no_pods.for_average_value(0, 1000).replicas),
+            (3, 0)
+        );
     }
 }

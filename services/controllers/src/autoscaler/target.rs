@@ -6,8 +6,8 @@ use trireme_client::{Client, DynApi, Error, ReconcileError};
 
 use crate::common::scalable;
 
-/// How often an update of the scale is tried when the target's status keeps changing under it.
-const ATTEMPTS: usize = 5;
+/// How many times a scale update is attempted when concurrent status changes cause conflicts.
+const MAX_ATTEMPTS: usize = 5;
 
 pub(super) struct Target {
     api: DynApi,
@@ -36,8 +36,8 @@ impl Target {
         self.count("spec")
     }
 
-    /// The number of Pods that it has.
-    pub(super) fn existing(&self) -> i32 {
+    /// The number of Pods that the target currently has.
+    pub(super) fn status_replicas(&self) -> i32 {
         self.count("status")
     }
 
@@ -45,17 +45,18 @@ impl Target {
         self.scale["status"]["selector"].as_str().unwrap_or_default()
     }
 
-    fn count(&self, part: &str) -> i32 {
-        self.scale[part]["replicas"].as_i64().and_then(|count| count.try_into().ok()).unwrap_or(0)
+    fn count(&self, section: &str) -> i32 {
+        self.scale[section]["replicas"].as_i64().and_then(|count| count.try_into().ok()).unwrap_or(0)
     }
 
-    /// Sets the count, unless another client has changed it since it was read: the decision rests on the old one.
+    /// Sets the replica count, unless another client has changed it since it was read: the decision was based on the
+    /// old count.
     pub(super) async fn resize(&mut self, replicas: i32) -> Result<(), Error> {
         let (before, mut attempts) = (self.replicas(), 1);
         loop {
             self.scale["spec"]["replicas"] = replicas.into();
             match self.api.update_subresource(&self.name, "scale", &self.scale).await {
-                Err(conflict) if conflict.is_conflict() && attempts < ATTEMPTS => {
+                Err(conflict) if conflict.is_conflict() && attempts < MAX_ATTEMPTS => {
                     self.scale = self.api.get_subresource(&self.name, "scale").await?;
                     if self.replicas() != before {
                         return Err(conflict);

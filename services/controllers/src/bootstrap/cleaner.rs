@@ -7,7 +7,7 @@ use trireme_client::{
     Action, Client, Clock, Controller, DeleteParams, Object, ObjectKey, ReconcileError, Reconciler, Store,
 };
 
-use super::left;
+use super::remaining;
 use crate::cluster::Cluster;
 
 const NAME: &str = "token-cleaner";
@@ -21,7 +21,7 @@ struct Cleaner {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let tokens = cluster.bootstrap_tokens();
-    let controller = cluster.leading(NAME).watch(&tokens, |token| vec![token.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&tokens, |token| vec![token.key()]);
     let reconciler = Cleaner { client: cluster.client.clone(), tokens: tokens.store(), clock: cluster.clock.clone() };
     (controller, Arc::new(reconciler))
 }
@@ -30,9 +30,9 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 impl Reconciler for Cleaner {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(token) = self.tokens.get(key) else { return Ok(Action::Done) };
-        match left(&token, self.clock.now()) {
+        match remaining(&token, self.clock.now()) {
             None => return Ok(Action::Done),
-            Some(left) if !left.is_zero() => return Ok(Action::RequeueAfter(left)),
+            Some(remaining) if !remaining.is_zero() => return Ok(Action::RequeueAfter(remaining)),
             Some(_) => {}
         }
         let tokens = self.client.namespaced::<Secret>(&key.namespace);

@@ -1,4 +1,4 @@
-//! Bootstrap tokens, with which new machines join. Each signs the published cluster information, so that its holder can
+//! Bootstrap tokens, which new nodes use to join. Each token signs the `cluster-info` ConfigMap, so that its holder can
 //! verify the CA ([`signer`]), and is deleted when it expires ([`cleaner`]).
 
 pub(crate) mod cleaner;
@@ -16,16 +16,16 @@ pub(crate) const TYPE: &str = "bootstrap.kubernetes.io/token";
 const PREFIX: &str = "bootstrap-token-";
 
 /// The token's value for this key, or an empty string.
-fn text<'a>(token: &'a Secret, key: &str) -> &'a str {
+fn data_value<'a>(token: &'a Secret, key: &str) -> &'a str {
     let value = token.data.as_ref().and_then(|data| data.get(key));
     value.and_then(|value| std::str::from_utf8(&value.0).ok()).unwrap_or_default()
 }
 
 /// The token's remaining lifetime, or `None` if it never expires. An invalid expiry counts as expired.
-fn left(token: &Secret, now: Timestamp) -> Option<Duration> {
-    let end = text(token, "expiration");
-    let left = |end: Timestamp| Duration::try_from(end.duration_since(now)).unwrap_or_default();
-    (!end.is_empty()).then(|| time::parse(end).map(left).unwrap_or_default())
+fn remaining(token: &Secret, now: Timestamp) -> Option<Duration> {
+    let expiration = data_value(token, "expiration");
+    let until = |expiration: Timestamp| Duration::try_from(expiration.duration_since(now)).unwrap_or_default();
+    (!expiration.is_empty()).then(|| time::parse(expiration).map(until).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -44,12 +44,12 @@ mod tests {
     #[test]
     fn a_token_is_valid_until_it_expires() {
         let now = "2026-01-01T00:00:00Z".parse().unwrap();
-        let left = |end: &str| left(&token("t", &[("expiration", end)]), now);
-        assert_eq!(left(""), None);
-        assert_eq!(left("2026-01-01T01:00:00+00:30"), Some(Duration::from_secs(1800)));
+        let remaining = |expiration: &str| remaining(&token("t", &[("expiration", expiration)]), now);
+        assert_eq!(remaining(""), None);
+        assert_eq!(remaining("2026-01-01T01:00:00+00:30"), Some(Duration::from_secs(1800)));
         // The last is not RFC 3339, so the API server rejects such a token too.
-        for over in ["2025-12-31T23:59:59Z", "soon", "2027-01-01 00:00:00Z"] {
-            assert_eq!(left(over), Some(Duration::ZERO), "{over}");
+        for expired in ["2025-12-31T23:59:59Z", "soon", "2027-01-01 00:00:00Z"] {
+            assert_eq!(remaining(expired), Some(Duration::ZERO), "{expired}");
         }
     }
 }

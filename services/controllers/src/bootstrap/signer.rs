@@ -11,31 +11,32 @@ use ring::hmac;
 use serde_json::json;
 use trireme_client::{Action, Client, Clock, Controller, ObjectKey, PostParams, ReconcileError, Reconciler, Store};
 
-use super::{PREFIX, left, text};
+use super::{PREFIX, data_value, remaining};
 use crate::cluster::Cluster;
 
 const NAME: &str = "bootstrap-signer";
 /// The ConfigMap's namespace and name, its signed key, and the prefix of the signatures' keys.
 pub(crate) const NAMESPACE: &str = "kube-public";
 pub(crate) const CONFIG_MAP: &str = "cluster-info";
-const SIGNED: &str = "kubeconfig";
-const SIGNATURE: &str = "jws-kubeconfig-";
+const KUBECONFIG_KEY: &str = "kubeconfig";
+const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
 
 struct Signer {
     client: Client,
-    maps: Store<ConfigMap>,
+    config_maps: Store<ConfigMap>,
     tokens: Store<Secret>,
     clock: Clock,
 }
 
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let (maps, tokens) = (cluster.cluster_info(), cluster.bootstrap_tokens());
-    let it = || vec![ObjectKey::new(NAMESPACE, CONFIG_MAP)];
-    let controller = cluster.leading(NAME).watch(&maps, move |_| it()).watch(&tokens, move |_| it());
+    let (config_maps, tokens) = (cluster.cluster_info(), cluster.bootstrap_tokens());
+    let keys = || vec![ObjectKey::new(NAMESPACE, CONFIG_MAP)];
+    let controller =
+        cluster.leader_controller(NAME).watch(&config_maps, move |_| keys()).watch(&tokens, move |_| keys());
     let reconciler = Signer {
         client: cluster.client.clone(),
-        maps: maps.store(),
+        config_maps: config_maps.store(),
         tokens: tokens.store(),
         clock: cluster.clock.clone(),
     };
@@ -45,43 +46,49 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 #[async_trait::async_trait]
 impl Reconciler for Signer {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let Some(map) = self.maps.get(key) else { return Ok(Action::Done) };
+        let Some(config_map) = self.config_maps.get(key) else { return Ok(Action::Done) };
         let (tokens, now) = (self.tokens.list(), self.clock.now());
-        let data = map.data.clone().unwrap_or_default();
-        let Some(signed) = signed(&data, tokens.iter().map(|token| &**token), now) else { return Ok(Action::Done) };
+        let data = config_map.data.clone().unwrap_or_default();
+        let Some(signed) = with_signatures(&data, tokens.iter().map(|token| &**token), now) else {
+            return Ok(Action::Done);
+        };
         if signed != data {
-            let map = ConfigMap { data: Some(signed), ..(*map).clone() };
-            self.client.namespaced::<ConfigMap>(NAMESPACE).update(&PostParams::default(), &map).await?;
+            let config_map = ConfigMap { data: Some(signed), ..(*config_map).clone() };
+            self.client.namespaced::<ConfigMap>(NAMESPACE).update(&PostParams::default(), &config_map).await?;
         }
         // A token's signature is removed when it expires.
-        let next = tokens.iter().filter_map(|token| left(token, now)).filter(|left| !left.is_zero()).min();
+        let next =
+            tokens.iter().filter_map(|token| remaining(token, now)).filter(|remaining| !remaining.is_zero()).min();
         Ok(next.map_or(Action::Done, Action::RequeueAfter))
     }
 }
 
-/// The data with exactly the wanted signatures, or `None` if there is nothing to sign.
-fn signed<'a>(
+/// The data with exactly the desired signatures, or `None` if there is nothing to sign.
+fn with_signatures<'a>(
     data: &BTreeMap<String, String>,
     tokens: impl Iterator<Item = &'a Secret>,
     now: Timestamp,
 ) -> Option<BTreeMap<String, String>> {
-    let content = data.get(SIGNED)?;
+    let content = data.get(KUBECONFIG_KEY)?;
     let mut signed = data.clone();
-    signed.retain(|key, _| !key.starts_with(SIGNATURE));
-    for (id, secret) in tokens.filter_map(|token| key(token, now)) {
-        signed.insert(format!("{SIGNATURE}{id}"), signature(content, id, secret));
+    signed.retain(|key, _| !key.starts_with(SIGNATURE_PREFIX));
+    for (id, secret) in tokens.filter_map(|token| signing_key(token, now)) {
+        signed.insert(format!("{SIGNATURE_PREFIX}{id}"), signature(content, id, secret));
     }
     Some(signed)
 }
 
 /// The ID and secret of a token that may sign.
-fn key(token: &Secret, now: Timestamp) -> Option<(&str, &str)> {
+fn signing_key(token: &Secret, now: Timestamp) -> Option<(&str, &str)> {
     let id = token.metadata.name.as_deref()?.strip_prefix(PREFIX)?;
-    let is_id = id.len() == 6 && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
-    let secret = text(token, "token-secret");
-    let has_time = left(token, now).is_none_or(|left| !left.is_zero());
-    let signs = is_id && has_time && text(token, "token-id") == id && text(token, "usage-bootstrap-signing") == "true";
-    (signs && !secret.is_empty()).then_some((id, secret))
+    let is_valid_id = id.len() == 6 && id.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
+    let secret = data_value(token, "token-secret");
+    let is_unexpired = remaining(token, now).is_none_or(|remaining| !remaining.is_zero());
+    let can_sign = is_valid_id
+        && is_unexpired
+        && data_value(token, "token-id") == id
+        && data_value(token, "usage-bootstrap-signing") == "true";
+    (can_sign && !secret.is_empty()).then_some((id, secret))
 }
 
 /// A detached JSON Web Signature (HS256).
@@ -130,7 +137,7 @@ mod tests {
         let data =
             |keys: &[&str]| keys.iter().map(|key| ((*key).to_owned(), "x".to_owned())).collect::<BTreeMap<_, _>>();
         let signed = |keys: &[&str]| {
-            let signed = signed(&data(keys), tokens.iter(), now)?;
+            let signed = with_signatures(&data(keys), tokens.iter(), now)?;
             Some(signed.into_keys().collect::<Vec<_>>())
         };
         assert_eq!(signed(&["kubeconfig", "jws-kubeconfig-zzzzzz"]).unwrap(), ["jws-kubeconfig-aaaaaa", "kubeconfig"]);

@@ -22,9 +22,9 @@ use crate::cluster::Cluster;
 
 const NAME: &str = "certificatesigningrequest-approving";
 /// How long to wait before repeating a denied authorization check.
-const AGAIN: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// How long to wait for a new Node to report the addresses that its kubelet requests.
-const NODE_DELAY: Duration = Duration::from_secs(2);
+const NODE_ADDRESS_DELAY: Duration = Duration::from_secs(2);
 
 struct Approver {
     client: Client,
@@ -36,7 +36,7 @@ struct Approver {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
-    let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&requests, |request| vec![request.key()]);
     let nodes = cluster.nodes();
     let controller = controller.reads(&nodes);
     let reconciler = Approver {
@@ -54,32 +54,34 @@ impl Reconciler for Approver {
         let Some(request) = self.requests.get(key) else { return Ok(Action::Done) };
         let is_decided = is_issued(&request) || [APPROVED, DENIED].iter().any(|c| condition(&request, c).is_some());
         let spec = &request.spec;
-        let Some(signer) = Signer::named(&spec.signer_name).filter(|_| !is_decided) else { return Ok(Action::Done) };
-        let asked = Request::parse(&spec.request.0).map_err(ReconcileError::other)?;
-        if signer.violation(&asked, spec.usages.as_deref().unwrap_or_default()).is_some() {
+        let Some(signer) = Signer::from_name(&spec.signer_name).filter(|_| !is_decided) else {
+            return Ok(Action::Done);
+        };
+        let csr = Request::parse(&spec.request.0).map_err(ReconcileError::other)?;
+        if signer.violation(&csr, spec.usages.as_deref().unwrap_or_default()).is_some() {
             return Ok(Action::Done);
         }
-        let is_own = spec.username.as_deref() == Some(asked.common_name.as_str());
+        let is_self_request = spec.username.as_deref() == Some(csr.common_name.as_str());
         // Each is a subresource, the resource name to authorize, and a description.
         let mut permissions = Vec::new();
         match signer {
             Signer::KubeletClient => {
-                permissions.extend(is_own.then_some(("selfnodeclient", None, "self kubelet client")));
+                permissions.extend(is_self_request.then_some(("selfnodeclient", None, "self kubelet client")));
                 permissions.push(("nodeclient", None, "kubelet client"));
             }
-            Signer::KubeletServing if is_own => {
-                if !node_requests::has_own_names(&asked, &self.nodes.list()) {
-                    return Ok(Action::RequeueAfter(NODE_DELAY));
+            Signer::KubeletServing if is_self_request => {
+                if !node_requests::has_only_node_names(&csr, &self.nodes.list()) {
+                    return Ok(Action::RequeueAfter(NODE_ADDRESS_DELAY));
                 }
                 permissions.push(("selfnodeserver", None, "self kubelet serving"));
             }
-            Signer::Client if node_requests::is_for_agent(&asked) => {
-                permissions.push(("nodeagent", Some(asked.common_name.clone()), "node agent client"));
+            Signer::Client if node_requests::is_for_agent(&csr) => {
+                permissions.push(("nodeagent", Some(csr.common_name.clone()), "node agent client"));
             }
             Signer::KubeletServing | Signer::Client => return Ok(Action::Done),
         }
         for (subresource, name, description) in permissions {
-            if self.may(&request, subresource, name).await? && !self.names_api_server(&asked).await? {
+            if self.is_authorized(&request, subresource, name).await? && !self.covers_api_server(&csr).await? {
                 let message = format!("Auto approving {description} certificate after SubjectAccessReview.");
                 let approved = with_condition(&request, APPROVED, "AutoApproved", message, self.clock.now_seconds());
                 let body = serde_json::to_value(&approved).map_err(ReconcileError::other)?;
@@ -89,25 +91,25 @@ impl Reconciler for Approver {
             }
         }
         // It may be authorized later, or approved manually.
-        Ok(Action::RequeueAfter(AGAIN))
+        Ok(Action::RequeueAfter(RECHECK_INTERVAL))
     }
 }
 
 impl Approver {
     /// Whether the certificate would be valid for an address of the `kubernetes` Service.
-    async fn names_api_server(&self, asked: &Request) -> Result<bool, ReconcileError> {
-        if asked.names.is_empty() {
+    async fn covers_api_server(&self, csr: &Request) -> Result<bool, ReconcileError> {
+        if csr.names.is_empty() {
             return Ok(false);
         }
         let service = self.client.namespaced::<Service>("default").get("kubernetes").await?;
         let slice = self.client.namespaced::<EndpointSlice>("default").get("kubernetes").await?;
         let cluster_ips = service.spec.and_then(|spec| spec.cluster_ips).into_iter().flatten();
         let endpoints = slice.endpoints.into_iter().flatten().flat_map(|endpoint| endpoint.addresses);
-        Ok(cluster_ips.chain(endpoints).any(|address| node_requests::has_address(asked, &address)))
+        Ok(cluster_ips.chain(endpoints).any(|address| node_requests::has_address(csr, &address)))
     }
 
     /// Whether the requester may create this subresource of signing requests.
-    async fn may(
+    async fn is_authorized(
         &self,
         request: &CertificateSigningRequest,
         subresource: &str,
@@ -133,7 +135,7 @@ impl Approver {
             },
             ..SubjectAccessReview::default()
         };
-        let answer = self.client.api::<SubjectAccessReview>().create(&PostParams::default(), &review).await?;
-        Ok(answer.status.is_some_and(|status| status.allowed))
+        let response = self.client.api::<SubjectAccessReview>().create(&PostParams::default(), &review).await?;
+        Ok(response.status.is_some_and(|status| status.allowed))
     }
 }

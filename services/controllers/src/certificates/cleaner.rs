@@ -25,34 +25,34 @@ struct Cleaner {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
-    let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&requests, |request| vec![request.key()]);
     let reconciler =
         Cleaner { client: cluster.client.clone(), requests: requests.store(), clock: cluster.clock.clone() };
     (controller, Arc::new(reconciler))
 }
 
 /// When to delete the request, or `None` while it may still be signed.
-fn end(request: &CertificateSigningRequest) -> Option<Timestamp> {
+fn deadline(request: &CertificateSigningRequest) -> Option<Timestamp> {
     let created = request.metadata.creation_timestamp.as_ref()?.0;
     let approved = condition(request, APPROVED).filter(|_| is_issued(request));
     let decision = approved.or_else(|| condition(request, DENIED)).or_else(|| condition(request, FAILED));
-    let has_none = request.status.as_ref().is_none_or(|status| status.conditions.iter().flatten().next().is_none());
-    let (since, time) = match decision {
+    let is_pending = request.status.as_ref().is_none_or(|status| status.conditions.iter().flatten().next().is_none());
+    let (since, ttl) = match decision {
         Some(decision) => (decision.last_update_time.as_ref().map_or(created, |time| time.0), DECIDED_TTL),
-        None if has_none => (created, PENDING_TTL),
+        None if is_pending => (created, PENDING_TTL),
         None => return None,
     };
-    since.checked_add(time).ok()
+    since.checked_add(ttl).ok()
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Cleaner {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(request) = self.requests.get(key) else { return Ok(Action::Done) };
-        let Some(end) = end(&request) else { return Ok(Action::Done) };
-        let left = Duration::try_from(end.duration_since(self.clock.now())).unwrap_or_default();
-        if !left.is_zero() {
-            return Ok(Action::RequeueAfter(left));
+        let Some(deadline) = deadline(&request) else { return Ok(Action::Done) };
+        let remaining = Duration::try_from(deadline.duration_since(self.clock.now())).unwrap_or_default();
+        if !remaining.is_zero() {
+            return Ok(Action::RequeueAfter(remaining));
         }
         let requests = self.client.api::<CertificateSigningRequest>();
         match requests.delete(&key.name, &DeleteParams::uid(request.uid())).await {
@@ -69,21 +69,21 @@ mod tests {
 
     #[test]
     fn a_request_is_retained_until_it_expires() {
-        let end = |status: Value| {
+        let expiry = |status: Value| {
             let request = json!({
                 "metadata": {"name": "r", "creationTimestamp": "2026-01-01T00:00:00Z"},
                 "spec": {"request": "", "signerName": "example.com/mine"}, "status": status,
             });
-            end(&serde_json::from_value(request).unwrap()).map(|end| end.to_string())
+            deadline(&serde_json::from_value(request).unwrap()).map(|deadline| deadline.to_string())
         };
         let at_noon = |kind: &str| json!([{"type": kind, "status": "True", "lastUpdateTime": "2026-01-01T12:00:00Z"}]);
-        assert_eq!(end(json!({})).unwrap(), "2026-01-02T00:00:00Z");
+        assert_eq!(expiry(json!({})).unwrap(), "2026-01-02T00:00:00Z");
         for kind in [DENIED, FAILED] {
-            assert_eq!(end(json!({"conditions": at_noon(kind)})).unwrap(), "2026-01-01T13:00:00Z");
+            assert_eq!(expiry(json!({"conditions": at_noon(kind)})).unwrap(), "2026-01-01T13:00:00Z");
         }
         // Signing may take a while.
-        assert_eq!(end(json!({"conditions": at_noon(APPROVED)})), None);
+        assert_eq!(expiry(json!({"conditions": at_noon(APPROVED)})), None);
         let issued = json!({"conditions": at_noon(APPROVED), "certificate": "YQ=="});
-        assert_eq!(end(issued).unwrap(), "2026-01-01T13:00:00Z");
+        assert_eq!(expiry(issued).unwrap(), "2026-01-01T13:00:00Z");
     }
 }

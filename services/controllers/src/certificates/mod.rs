@@ -1,5 +1,5 @@
-//! CertificateSigningRequests: approval of nodes' requests ([`approver`]), signing with the cluster's CA ([`signer`]), and
-//! deletion of old ones ([`cleaner`], [`pod_cleaner`]).
+//! CertificateSigningRequests: approval of nodes' requests ([`approver`]), signing with the cluster's CA ([`signer`]),
+//! and deletion of old ones ([`cleaner`], [`pod_cleaner`]).
 
 pub(crate) mod approver;
 pub(crate) mod cleaner;
@@ -16,7 +16,7 @@ const APPROVED: &str = "Approved";
 const DENIED: &str = "Denied";
 const FAILED: &str = "Failed";
 
-/// The condition of this type, which has no other status than True.
+/// The condition of this type. Its status is always True.
 fn condition<'a>(request: &'a CertificateSigningRequest, kind: &str) -> Option<&'a CertificateSigningRequestCondition> {
     request.status.as_ref()?.conditions.iter().flatten().find(|condition| condition.type_ == kind)
 }

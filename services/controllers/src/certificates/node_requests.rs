@@ -1,4 +1,4 @@
-//! Which serving and agent certificates a joined node may get without an administrator. No I/O.
+//! Decides which serving and agent certificates of a joined node can be approved automatically. No I/O.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ pub(super) fn is_for_agent(request: &Request) -> bool {
 }
 
 /// Whether a serving certificate is only for its Node's name and for addresses that no other Node reports.
-pub(super) fn has_own_names(request: &Request, nodes: &[Arc<Node>]) -> bool {
-    let own = request.common_name.strip_prefix("system:node:").unwrap_or_default();
+pub(super) fn has_only_node_names(request: &Request, nodes: &[Arc<Node>]) -> bool {
+    let node_name = request.common_name.strip_prefix("system:node:").unwrap_or_default();
     request.names.iter().all(|name| match name {
-        Name::Dns(name) => name == own && !is_reserved(name),
+        Name::Dns(name) => name == node_name && !is_reserved(name),
         Name::Address(bytes) => ip(bytes).filter(|ip| !ip.is_loopback()).is_some_and(|ip| {
-            let holders = nodes.iter().filter(|node| reports(node, ip));
-            holders.map(|node| node.metadata.name.as_deref()).eq([Some(own)])
+            let holders = nodes.iter().filter(|node| reports_address(node, ip));
+            holders.map(|node| node.metadata.name.as_deref()).eq([Some(node_name)])
         }),
         Name::Email(_) | Name::Uri(_) => false,
     })
@@ -39,7 +39,7 @@ fn is_reserved(name: &str) -> bool {
     matches!(labels.next(), Some("kubernetes" | "localhost")) || labels.any(|label| label == "svc")
 }
 
-fn reports(node: &Node, ip: IpAddr) -> bool {
+fn reports_address(node: &Node, ip: IpAddr) -> bool {
     let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     addresses.any(|entry| entry.address.parse() == Ok(ip))
 }
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_gets_no_further_group_or_name() {
+    fn agent_requests_with_extra_groups_or_names_are_rejected() {
         assert!(is_for_agent(&request("trireme:network", None, &[])));
         assert!(is_for_agent(&request("system:kube-proxy", Some("system:node-proxier"), &[])));
         assert!(!is_for_agent(&request("trireme:network", Some("admins"), &[])));
@@ -83,7 +83,7 @@ mod tests {
         };
         let nodes = [("a", &["192.0.2.1", "192.0.2.9", "127.0.0.1"][..]), ("b", &["192.0.2.2", "192.0.2.9"])].map(node);
         let allows = |node: &str, names: &[&str]| {
-            has_own_names(&request(&format!("system:node:{node}"), Some("system:nodes"), names), &nodes)
+            has_only_node_names(&request(&format!("system:node:{node}"), Some("system:nodes"), names), &nodes)
         };
         assert!(allows("a", &["a", "192.0.2.1"]));
         for name in ["b", "192.0.2.2", "192.0.2.3", "192.0.2.9", "127.0.0.1"] {

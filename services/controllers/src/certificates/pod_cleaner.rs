@@ -1,4 +1,5 @@
-//! Deletes PodCertificateRequests after 15 minutes. By then the kubelet has its certificate or has created a new request.
+//! Deletes PodCertificateRequests after 15 minutes. By then the kubelet has its certificate or has created a new
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +33,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 }
 
 /// The time until the request is deleted.
-fn left(request: &MetaObject, now: Timestamp) -> Duration {
+fn time_to_expiry(request: &MetaObject, now: Timestamp) -> Duration {
     let created = request.metadata.creation_timestamp.as_ref().map_or(now, |time| time.0);
     // An expired request has a negative remainder.
     Duration::try_from(TTL - now.duration_since(created)).unwrap_or_default()
@@ -42,9 +43,9 @@ fn left(request: &MetaObject, now: Timestamp) -> Duration {
 impl Reconciler for Cleaner {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(request) = self.requests.get(key) else { return Ok(Action::Done) };
-        let left = left(&request, self.clock.now());
-        if !left.is_zero() {
-            return Ok(Action::RequeueAfter(left));
+        let remaining = time_to_expiry(&request, self.clock.now());
+        if !remaining.is_zero() {
+            return Ok(Action::RequeueAfter(remaining));
         }
         let requests = self.client.namespaced::<PodCertificateRequest>(&key.namespace);
         match requests.delete(&key.name, &DeleteParams::uid(request.uid())).await {
@@ -63,10 +64,10 @@ mod tests {
     fn a_request_is_retained_for_15_minutes() {
         let metadata = json!({"metadata": {"name": "r", "creationTimestamp": "2026-01-01T00:00:00Z"}});
         let request: MetaObject = serde_json::from_value(metadata).unwrap();
-        let left = |at: &str| left(&request, at.parse().unwrap());
-        assert_eq!(left("2026-01-01T00:05:00Z"), Duration::from_secs(600));
+        let remaining = |at: &str| time_to_expiry(&request, at.parse().unwrap());
+        assert_eq!(remaining("2026-01-01T00:05:00Z"), Duration::from_secs(600));
         for at in ["2026-01-01T00:15:00Z", "2026-01-02T00:00:00Z"] {
-            assert_eq!(left(at), Duration::ZERO, "{at}");
+            assert_eq!(remaining(at), Duration::ZERO, "{at}");
         }
     }
 }

@@ -20,7 +20,7 @@ const ENCIPHERMENT: &str = "key encipherment";
 
 impl Signer {
     /// The built-in signer of this name, if any.
-    pub(super) fn named(name: &str) -> Option<Self> {
+    pub(super) fn from_name(name: &str) -> Option<Self> {
         match name {
             "kubernetes.io/kube-apiserver-client" => Some(Self::Client),
             "kubernetes.io/kube-apiserver-client-kubelet" => Some(Self::KubeletClient),
@@ -37,51 +37,51 @@ impl Signer {
     /// The reason to reject the request, if any.
     pub(super) fn violation(self, request: &Request, usages: &[String]) -> Option<String> {
         match self {
-            Self::Client => client(usages),
-            Self::KubeletClient => not_the_group(request)
-                .or_else(|| unwanted(request, false))
-                .or_else(|| not_a_node(request))
+            Self::Client => check_client_usages(usages),
+            Self::KubeletClient => check_organization(request)
+                .or_else(|| check_alt_names(request, false))
+                .or_else(|| check_common_name(request))
                 .map(str::to_owned)
-                .or_else(|| other_usages(usages, "client auth")),
-            Self::KubeletServing => not_the_group(request)
-                .or_else(|| nowhere(request))
-                .or_else(|| unwanted(request, true))
+                .or_else(|| check_kubelet_usages(usages, "client auth")),
+            Self::KubeletServing => check_organization(request)
+                .or_else(|| check_has_host(request))
+                .or_else(|| check_alt_names(request, true))
                 .map(str::to_owned)
-                .or_else(|| other_usages(usages, "server auth"))
-                .or_else(|| not_a_node(request).map(str::to_owned)),
+                .or_else(|| check_kubelet_usages(usages, "server auth"))
+                .or_else(|| check_common_name(request).map(str::to_owned)),
         }
     }
 }
 
-fn client(usages: &[String]) -> Option<String> {
-    const WANTED: &str = "client auth";
-    let other = usages.iter().find(|usage| ![WANTED, SIGNATURE, ENCIPHERMENT].contains(&usage.as_str()));
+fn check_client_usages(usages: &[String]) -> Option<String> {
+    const REQUIRED: &str = "client auth";
+    let other = usages.iter().find(|usage| ![REQUIRED, SIGNATURE, ENCIPHERMENT].contains(&usage.as_str()));
     if let Some(usage) = other {
         return Some(format!("invalid usage for client certificate: {usage}"));
     }
-    let is_present = usages.iter().any(|usage| usage == WANTED);
-    (!is_present).then(|| format!("missing required usage for client certificate: {WANTED}"))
+    let is_present = usages.iter().any(|usage| usage == REQUIRED);
+    (!is_present).then(|| format!("missing required usage for client certificate: {REQUIRED}"))
 }
 
-fn not_the_group(request: &Request) -> Option<&'static str> {
+fn check_organization(request: &Request) -> Option<&'static str> {
     (request.organizations != ["system:nodes"]).then_some("subject organization is not system:nodes")
 }
 
-fn not_a_node(request: &Request) -> Option<&'static str> {
+fn check_common_name(request: &Request) -> Option<&'static str> {
     let is_node = request.common_name.starts_with("system:node:");
     (!is_node).then_some("subject common name does not begin with system:node:")
 }
 
 /// Rejects a serving certificate without an address.
-fn nowhere(request: &Request) -> Option<&'static str> {
+fn check_has_host(request: &Request) -> Option<&'static str> {
     let has_host = request.names.iter().any(|name| matches!(name, Name::Dns(_) | Name::Address(_)));
     (!has_host).then_some("DNS or IP subjectAltName is required")
 }
 
 /// Rejects the alternative names that a kubelet may not have, in upstream's order.
-fn unwanted(request: &Request, may_have_hosts: bool) -> Option<&'static str> {
+fn check_alt_names(request: &Request, allow_hosts: bool) -> Option<&'static str> {
     let violations = request.names.iter().filter_map(|name| match name {
-        Name::Dns(_) | Name::Address(_) if may_have_hosts => None,
+        Name::Dns(_) | Name::Address(_) if allow_hosts => None,
         Name::Dns(_) => Some((0, "DNS subjectAltNames are not allowed")),
         Name::Email(_) => Some((1, "Email subjectAltNames are not allowed")),
         Name::Address(_) => Some((2, "IP subjectAltNames are not allowed")),
@@ -91,20 +91,20 @@ fn unwanted(request: &Request, may_have_hosts: bool) -> Option<&'static str> {
 }
 
 /// Kubelets must request exactly these usages. Only RSA keys have key encipherment.
-fn other_usages(usages: &[String], purpose: &str) -> Option<String> {
-    let mut wanted = BTreeSet::from([SIGNATURE, ENCIPHERMENT, purpose]);
+fn check_kubelet_usages(usages: &[String], purpose: &str) -> Option<String> {
+    let mut expected = BTreeSet::from([SIGNATURE, ENCIPHERMENT, purpose]);
     let requested: BTreeSet<&str> = usages.iter().map(String::as_str).collect();
-    let all = wanted.iter().copied().collect::<Vec<_>>().join(" ");
-    let is_all = requested == wanted;
-    wanted.remove(ENCIPHERMENT);
-    (!is_all && requested != wanted).then(|| format!("usages did not match [{all}]"))
+    let expected_text = expected.iter().copied().collect::<Vec<_>>().join(" ");
+    let is_full_set = requested == expected;
+    expected.remove(ENCIPHERMENT);
+    (!is_full_set && requested != expected).then(|| format!("usages did not match [{expected_text}]"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The requests of the situations `csr-kubelet-auto` and `csr-kubelet-serving`: one without alternative names, and
+    /// The requests of the scenarios `csr-kubelet-auto` and `csr-kubelet-serving`: one without alternative names, and
     /// one with an address and a name.
     const NODE: &str = "-----BEGIN CERTIFICATE REQUEST-----
 MIICejCCAWICAQAwNTEVMBMGA1UECgwMc3lzdGVtOm5vZGVzMRwwGgYDVQQDDBNz
@@ -145,11 +145,11 @@ AMMuwQ13TedI
     fn violation(signer: &str, request: &str, usages: &[&str]) -> Option<String> {
         let request = Request::parse(request.as_bytes()).unwrap();
         let usages: Vec<String> = usages.iter().map(|usage| (*usage).to_owned()).collect();
-        Signer::named(&format!("kubernetes.io/{signer}")).unwrap().violation(&request, &usages)
+        Signer::from_name(&format!("kubernetes.io/{signer}")).unwrap().violation(&request, &usages)
     }
 
     #[test]
-    fn clients_get_certificates_for_clients() {
+    fn client_signer_requires_client_auth_usage() {
         let client = |usages: &[&str]| violation("kube-apiserver-client", NODE, usages);
         assert_eq!(client(&["client auth"]), None);
         assert_eq!(client(&["key encipherment", "client auth", "digital signature"]), None);
@@ -163,14 +163,14 @@ AMMuwQ13TedI
     fn kubelet_requests_are_validated_strictly() {
         let client = |request, usages: &[&str]| violation("kube-apiserver-client-kubelet", request, usages);
         let serving = |request, usages: &[&str]| violation("kubelet-serving", request, usages);
-        let (to_servers, to_clients) =
+        let (client_usages, server_usages) =
             (["key encipherment", "digital signature", "client auth"], ["digital signature", "server auth"]);
-        assert_eq!(client(NODE, &to_servers), None);
-        assert_eq!(serving(SERVING, &to_clients), None);
-        assert_eq!(client(SERVING, &to_servers).unwrap(), "DNS subjectAltNames are not allowed");
-        assert_eq!(serving(NODE, &to_clients).unwrap(), "DNS or IP subjectAltName is required");
-        let wanted = "usages did not match [client auth digital signature key encipherment]";
-        assert_eq!(client(NODE, &to_clients).unwrap(), wanted);
-        assert_eq!(Signer::named("example.com/mine"), None);
+        assert_eq!(client(NODE, &client_usages), None);
+        assert_eq!(serving(SERVING, &server_usages), None);
+        assert_eq!(client(SERVING, &client_usages).unwrap(), "DNS subjectAltNames are not allowed");
+        assert_eq!(serving(NODE, &server_usages).unwrap(), "DNS or IP subjectAltName is required");
+        let expected = "usages did not match [client auth digital signature key encipherment]";
+        assert_eq!(client(NODE, &server_usages).unwrap(), expected);
+        assert_eq!(Signer::from_name("example.com/mine"), None);
     }
 }

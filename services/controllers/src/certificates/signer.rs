@@ -9,7 +9,7 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use trireme_client::{
     Action, Client, Clock, Controller, Object, ObjectKey, PostParams, ReconcileError, Reconciler, Store,
 };
-use trireme_pki::{Authority, Request, Terms};
+use trireme_pki::{Ca, Request, SigningOptions};
 
 use super::rules::Signer;
 use super::{APPROVED, FAILED, condition, is_issued, with_condition};
@@ -21,7 +21,7 @@ const MIN_DURATION: Duration = Duration::from_secs(600);
 
 /// The CA's files, and the maximum validity.
 #[derive(Debug, Clone)]
-pub(crate) struct Signing {
+pub(crate) struct SigningConfig {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
     pub(crate) max_duration: Duration,
@@ -31,13 +31,13 @@ struct CsrSigner {
     client: Client,
     requests: Store<CertificateSigningRequest>,
     clock: Clock,
-    signing: Signing,
+    signing: SigningConfig,
 }
 
 /// Builds the controller and its reconciler.
-pub(crate) fn controller(cluster: &Cluster, signing: Signing) -> (Controller, Arc<dyn Reconciler>) {
+pub(crate) fn controller(cluster: &Cluster, signing: SigningConfig) -> (Controller, Arc<dyn Reconciler>) {
     let requests = cluster.signing_requests();
-    let controller = cluster.leading(NAME).watch(&requests, |request| vec![request.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&requests, |request| vec![request.key()]);
     let reconciler =
         CsrSigner { client: cluster.client.clone(), requests: requests.store(), clock: cluster.clock.clone(), signing };
     (controller, Arc::new(reconciler))
@@ -47,8 +47,8 @@ pub(crate) fn controller(cluster: &Cluster, signing: Signing) -> (Controller, Ar
 impl Reconciler for CsrSigner {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(request) = self.requests.get(key) else { return Ok(Action::Done) };
-        let is_wanted = condition(&request, APPROVED).is_some() && condition(&request, FAILED).is_none();
-        let signer = Signer::named(&request.spec.signer_name).filter(|_| is_wanted && !is_issued(&request));
+        let is_approved = condition(&request, APPROVED).is_some() && condition(&request, FAILED).is_none();
+        let signer = Signer::from_name(&request.spec.signer_name).filter(|_| is_approved && !is_issued(&request));
         let Some(signer) = signer else { return Ok(Action::Done) };
         let signed = self.sign_request(signer, &request).map_err(ReconcileError::other)?;
         self.client.api::<CertificateSigningRequest>().update_status(&PostParams::default(), &signed).await?;
@@ -65,26 +65,20 @@ impl CsrSigner {
     ) -> Result<CertificateSigningRequest, trireme_pki::Error> {
         let (spec, requested) = (&request.spec, Request::parse(&request.spec.request.0)?);
         let usages = spec.usages.as_deref().unwrap_or_default();
-        if let Some(violation_text) = signer.violation(&requested, usages) {
-            return Ok(with_condition(
-                request,
-                FAILED,
-                "SignerValidationFailure",
-                violation_text,
-                self.clock.now_seconds(),
-            ));
+        if let Some(message) = signer.violation(&requested, usages) {
+            return Ok(with_condition(request, FAILED, "SignerValidationFailure", message, self.clock.now_seconds()));
         }
         let has = |usage: &str| usages.iter().any(|requested| requested == usage);
-        let terms = Terms {
+        let terms = SigningOptions {
             usage: signer.usage(),
             signs: has("digital signature"),
             enciphers: has("key encipherment"),
             lasts: validity(spec.expiration_seconds, self.signing.max_duration),
         };
         // Loaded each time, since the CA may have been renewed.
-        let authority = Authority::load(&self.signing.certificate, &self.signing.key)?;
+        let ca = Ca::load(&self.signing.certificate, &self.signing.key)?;
         let mut signed = request.clone();
-        let certificate = authority.sign(&requested, &terms)?.into_bytes();
+        let certificate = ca.sign(&requested, &terms)?.into_bytes();
         signed.status.get_or_insert_default().certificate = Some(ByteString(certificate));
         Ok(signed)
     }

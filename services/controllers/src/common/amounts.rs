@@ -23,12 +23,12 @@ pub(crate) fn total(items: impl IntoIterator) -> i32 {
 }
 
 /// A count from a spec as a length. A negative one is 0.
-pub(crate) fn length(count: i32) -> usize {
+pub(crate) fn to_len(count: i32) -> usize {
     usize::try_from(count).unwrap_or(0)
 }
 
-/// How long to wait until `seconds` have passed since `start`, or `None` if they have. The wait is at most a day, so that a
-/// user's value cannot overflow a timer.
+/// How long to wait until `seconds` have passed since `start`, or `None` if they have. The wait is at most a day, so
+/// that a user's value cannot overflow a timer.
 pub(crate) fn remaining(start: Timestamp, seconds: i64, now: Timestamp) -> Option<Duration> {
     let left = SignedDuration::from_secs(seconds).saturating_sub(now.duration_since(start));
     left.is_positive().then(|| left.min(SignedDuration::from_hours(24)).unsigned_abs())

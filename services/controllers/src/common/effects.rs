@@ -1,9 +1,9 @@
-//! Small pieces that executors share.
+//! Helpers shared by the code that executes plans.
 
 use k8s_openapi::api::core::v1::ObjectReference;
-use trireme_client::{Error, EventRecorder, EventType, Known};
+use trireme_client::{Error, EventRecorder, EventType, TypedResource};
 
-/// An Event that a planner wants recorded.
+/// An Event that is recorded when its plan is executed.
 #[derive(Debug)]
 pub(crate) struct PlannedEvent {
     kind: EventType,
@@ -20,7 +20,7 @@ impl PlannedEvent {
         Self { kind: EventType::Warning, ..Self::normal(reason, message) }
     }
 
-    pub(crate) fn record(&self, recorder: &EventRecorder, object: &impl Known) {
+    pub(crate) fn record(&self, recorder: &EventRecorder, object: &impl TypedResource) {
         recorder.event(object, self.kind, &self.reason, &self.message);
     }
 
@@ -37,8 +37,8 @@ pub(crate) fn ignore_not_found<T>(result: Result<T, Error>) -> Result<(), Error>
     }
 }
 
-/// The sizes of the batches in which to issue `count` writes: 1, 2, 4 and so on, so that a rejection, by a quota for example,
-/// is met once and not `count` times.
+/// The batch sizes for `count` writes: 1, 2, 4 and so on, so that a rejection, for example by a quota, occurs once
+/// instead of `count` times.
 pub(crate) fn slow_start(mut count: usize) -> impl Iterator<Item = usize> {
     std::iter::successors(Some(1_usize), |size| size.checked_mul(2)).map_while(move |size| {
         let size = size.min(count);

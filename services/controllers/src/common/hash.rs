@@ -1,10 +1,10 @@
-//! A short name for a template, stable over restarts.
+//! A short hash of a template that is stable across restarts.
 
 use serde_json::Value;
 use trireme_machinery::names::safe_encode;
 
 /// FNV-1a of the value's JSON, whose maps are sorted, and of its collision count, in the alphabet of generated names.
-pub(crate) fn short(value: &Value, collisions: Option<i32>) -> String {
+pub(crate) fn template_hash(value: &Value, collisions: Option<i32>) -> String {
     let mut hash: u32 = 0x811c_9dc5;
     let mut add = |byte: u8| hash = (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193);
     value.to_string().bytes().for_each(&mut add);
@@ -40,16 +40,16 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_same_template_has_the_same_name() {
+    fn equal_templates_have_the_same_hash() {
         let (a, b) = (json!({"x": 1, "y": [2]}), json!({"y": [2], "x": 1}));
-        assert_eq!(short(&a, None), short(&b, None));
-        assert_ne!(short(&a, None), short(&a, Some(1)));
-        assert_ne!(short(&a, None), short(&json!({"x": 2, "y": [2]}), None));
-        assert!((1..=10).contains(&short(&a, None).len()));
+        assert_eq!(template_hash(&a, None), template_hash(&b, None));
+        assert_ne!(template_hash(&a, None), template_hash(&a, Some(1)));
+        assert_ne!(template_hash(&a, None), template_hash(&json!({"x": 2, "y": [2]}), None));
+        assert!((1..=10).contains(&template_hash(&a, None).len()));
     }
 
     #[test]
-    fn absent_is_like_null() {
+    fn null_and_empty_fields_are_pruned() {
         assert_eq!(without_empty(json!({"a": null, "b": [], "c": {"d": null}})), json!({"c": {}}));
     }
 }

@@ -8,25 +8,25 @@ use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::runtime::RawExtension;
 use serde_json::{Value, json};
-use trireme_client::{Known, Object};
+use trireme_client::{Object, TypedResource};
 
 use super::{hash, owner};
 
-/// The label of revisions and pods.
-pub(crate) const HASH: &str = "controller-revision-hash";
+/// The label that holds the revision hash, on revisions and Pods.
+pub(crate) const HASH_LABEL: &str = "controller-revision-hash";
 
 /// The revision of the current template, and the write that makes it the newest.
 #[derive(Debug)]
-pub(crate) struct Current {
+pub(crate) struct CurrentRevision {
     /// The revision. Without a resourceVersion it must be created.
     pub(crate) revision: ControllerRevision,
     /// It exists with a lower number, and must be updated.
     pub(crate) renumbered: bool,
-    /// The others, oldest first.
+    /// The other revisions, oldest first.
     pub(crate) old: Vec<Arc<ControllerRevision>>,
 }
 
-impl Current {
+impl CurrentRevision {
     /// The hash label of this revision's Pods.
     pub(crate) fn hash(&self) -> &str {
         hash_of(&self.revision.metadata)
@@ -35,7 +35,7 @@ impl Current {
 
 /// The revision hash of an object.
 pub(crate) fn hash_of(meta: &ObjectMeta) -> &str {
-    meta.labels.as_ref().and_then(|l| l.get(HASH)).map_or("", String::as_str)
+    meta.labels.as_ref().and_then(|l| l.get(HASH_LABEL)).map_or("", String::as_str)
 }
 
 /// The template as a revision stores it: a patch that restores it.
@@ -52,15 +52,16 @@ fn number(revision: &ControllerRevision) -> i64 {
 }
 
 /// Finds the owner's revision of the current template, or builds it.
-pub(crate) fn current<O: Known>(
+pub(crate) fn current<O: TypedResource>(
     owner: &O,
     template: &PodTemplateSpec,
     collisions: Option<i32>,
-    known: &[Arc<ControllerRevision>],
-) -> Current {
-    let wanted = data(template);
-    let same = |r: &ControllerRevision| hash::without_empty(r.data.0.clone()) == hash::without_empty(wanted.clone());
-    let (mut equal, mut old): (Vec<_>, Vec<_>) = known.iter().cloned().partition(|r| same(r));
+    revisions: &[Arc<ControllerRevision>],
+) -> CurrentRevision {
+    let desired = data(template);
+    let is_equal =
+        |r: &ControllerRevision| hash::without_empty(r.data.0.clone()) == hash::without_empty(desired.clone());
+    let (mut equal, mut old): (Vec<_>, Vec<_>) = revisions.iter().cloned().partition(|r| is_equal(r));
     old.sort_by_key(|r| (number(r), r.key()));
     equal.sort_by_key(|r| (number(r), r.key()));
     let next = old.last().map_or(0, |r| number(r)) + 1;
@@ -73,12 +74,12 @@ pub(crate) fn current<O: Known>(
         if renumbered {
             revision.revision = Some(next);
         }
-        return Current { revision, renumbered, old };
+        return CurrentRevision { revision, renumbered, old };
     }
-    let hash = hash::short(&hash::without_empty(wanted.clone()), collisions);
+    let hash = hash::template_hash(&hash::without_empty(desired.clone()), collisions);
     let name = owner.meta().name.clone().unwrap_or_default();
     let mut labels = template.metadata.as_ref().and_then(|m| m.labels.clone()).unwrap_or_default();
-    labels.insert(HASH.to_owned(), hash.clone());
+    labels.insert(HASH_LABEL.to_owned(), hash.clone());
     let revision = ControllerRevision {
         metadata: ObjectMeta {
             name: Some(format!("{name}-{hash}")),
@@ -88,21 +89,21 @@ pub(crate) fn current<O: Known>(
             owner_references: Some(vec![owner::reference_to(owner)]),
             ..ObjectMeta::default()
         },
-        data: RawExtension(wanted),
+        data: RawExtension(desired),
         revision: Some(next),
     };
-    Current { revision, renumbered: false, old }
+    CurrentRevision { revision, renumbered: false, old }
 }
 
 /// The old revisions beyond the limit that no Pod uses.
-pub(crate) fn superfluous(
+pub(crate) fn prunable(
     old: &[Arc<ControllerRevision>],
     limit: Option<i32>,
     live: &BTreeSet<String>,
 ) -> Vec<Arc<ControllerRevision>> {
     let limit = usize::try_from(limit.unwrap_or(10)).unwrap_or(0);
-    let dead = old.iter().filter(|r| !live.contains(hash_of(&r.metadata)));
-    dead.take(old.len().saturating_sub(limit)).cloned().collect()
+    let unused = old.iter().filter(|r| !live.contains(hash_of(&r.metadata)));
+    unused.take(old.len().saturating_sub(limit)).cloned().collect()
 }
 
 #[cfg(test)]
@@ -123,29 +124,29 @@ mod tests {
 
     #[test]
     fn a_rollback_reuses_its_revision_with_a_new_number() {
-        let mut known: Vec<Arc<ControllerRevision>> = Vec::new();
+        let mut revisions: Vec<Arc<ControllerRevision>> = Vec::new();
         for image in ["a", "b"] {
-            let current = current(&owner(), &template(image), None, &known);
-            assert_eq!(current.revision.revision, Some(i64::try_from(known.len()).unwrap() + 1));
-            known.push(Arc::new(current.revision));
+            let current = current(&owner(), &template(image), None, &revisions);
+            assert_eq!(current.revision.revision, Some(i64::try_from(revisions.len()).unwrap() + 1));
+            revisions.push(Arc::new(current.revision));
         }
-        let back = current(&owner(), &template("a"), None, &known);
-        assert!(back.renumbered);
-        assert_eq!((back.revision.revision, back.old.len()), (Some(3), 1));
-        assert_eq!(back.hash(), hash_of(&known[0].metadata));
-        let same = current(&owner(), &template("b"), None, &known);
-        assert!(!same.renumbered);
+        let rollback = current(&owner(), &template("a"), None, &revisions);
+        assert!(rollback.renumbered);
+        assert_eq!((rollback.revision.revision, rollback.old.len()), (Some(3), 1));
+        assert_eq!(rollback.hash(), hash_of(&revisions[0].metadata));
+        let unchanged = current(&owner(), &template("b"), None, &revisions);
+        assert!(!unchanged.renumbered);
     }
 
     #[test]
     fn revisions_of_live_pods_are_retained() {
-        let mut known: Vec<Arc<ControllerRevision>> = Vec::new();
+        let mut revisions: Vec<Arc<ControllerRevision>> = Vec::new();
         for image in ["a", "b", "c"] {
-            known.push(Arc::new(current(&owner(), &template(image), None, &known).revision));
+            revisions.push(Arc::new(current(&owner(), &template(image), None, &revisions).revision));
         }
-        let live = BTreeSet::from([hash_of(&known[0].metadata).to_owned()]);
-        let names: Vec<_> = superfluous(&known, Some(1), &live).iter().map(|r| r.revision).collect();
-        assert_eq!(names, [Some(2), Some(3)]);
-        assert!(superfluous(&known, Some(3), &live).is_empty());
+        let live = BTreeSet::from([hash_of(&revisions[0].metadata).to_owned()]);
+        let numbers: Vec<_> = prunable(&revisions, Some(1), &live).iter().map(|r| r.revision).collect();
+        assert_eq!(numbers, [Some(2), Some(3)]);
+        assert!(prunable(&revisions, Some(3), &live).is_empty());
     }
 }

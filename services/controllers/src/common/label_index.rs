@@ -20,8 +20,8 @@ fn index_value(namespace: &str, key: &str, value: &str) -> String {
     [namespace, "/", key, "=", value].concat()
 }
 
-/// The matching Pods of a namespace, in the order of their names. Only a selector that requires no single value of any
-/// label scans the namespace.
+/// The matching Pods of a namespace, sorted by name. The namespace is scanned only if the selector has no exact-match
+/// requirement.
 pub(crate) fn select(pods: &Store<Pod>, namespace: &str, selector: &Selector) -> Vec<Arc<Pod>> {
     let keys = selector.requirements().iter().map(|requirement| &requirement.key);
     let required = keys.filter_map(|key| Some(index_value(namespace, key, selector.requires_exact(key)?)));
@@ -41,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn selects_what_a_scan_of_the_namespace_would() {
+    fn select_matches_a_namespace_scan() {
         let pods = [
             ("a", "1", json!({"app": "web", "tier": "front"})),
             ("a", "2", json!({"app": "db", "tier": "front"})),

@@ -6,7 +6,7 @@ use trireme_machinery::names::is_dns1123_subdomain;
 /// `<parent>-`, or only the parent's name if the dash would make it invalid.
 pub(crate) fn prefix(parent: &str) -> String {
     let prefix = format!("{parent}-");
-    // What follows the prefix is a letter or digit.
+    // The generated suffix starts with a letter or digit.
     if is_dns1123_subdomain(&format!("{prefix}x")).is_empty() { prefix } else { parent.to_owned() }
 }
 

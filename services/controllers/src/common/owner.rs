@@ -1,9 +1,9 @@
-//! Sorts objects into those that an owner controls, should adopt, and should release.
+//! Classifies objects into those that an owner controls, should adopt, and should release.
 
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use trireme_client::{Known, Object, ObjectKey, Store};
+use trireme_client::{Object, ObjectKey, Store, TypedResource};
 use trireme_machinery::labels::Selector;
 
 /// The reference to an object's controller.
@@ -17,7 +17,7 @@ pub(crate) fn is_controlled_by(meta: &ObjectMeta, uid: &str) -> bool {
 }
 
 /// The key of an object's controller, if that is of this kind.
-pub(crate) fn controller_key<O: Known>(object: &impl Object) -> Option<ObjectKey> {
+pub(crate) fn controller_key<O: TypedResource>(object: &impl Object) -> Option<ObjectKey> {
     let (reference, kind) = (controller_of(object.meta())?, O::resource());
     let group = reference.api_version.rsplit_once('/').map_or("", |(group, _)| group);
     let is_match = reference.kind == kind.kind && group == kind.group;
@@ -25,7 +25,7 @@ pub(crate) fn controller_key<O: Known>(object: &impl Object) -> Option<ObjectKey
 }
 
 /// The keys that an object's change affects: its controller's, or for an orphan those of the owners that select it.
-pub(crate) fn concerned<O: Known>(
+pub(crate) fn affected_keys<O: TypedResource>(
     object: &impl Object,
     owners: &Store<O>,
     selector: impl Fn(&O) -> Selector,
@@ -33,12 +33,12 @@ pub(crate) fn concerned<O: Known>(
     if controller_of(object.meta()).is_some() {
         return controller_key::<O>(object).into_iter().collect();
     }
-    let takes = |owner: &Arc<O>| selector(owner).matches(&object.meta().labels);
-    owners.in_namespace(&object.key().namespace).iter().filter(|o| takes(o)).map(|o| o.key()).collect()
+    let selects = |owner: &Arc<O>| selector(owner).matches(&object.meta().labels);
+    owners.in_namespace(&object.key().namespace).iter().filter(|o| selects(o)).map(|o| o.key()).collect()
 }
 
 /// A controller reference to this owner.
-pub(crate) fn reference_to<K: Known>(owner: &K) -> OwnerReference {
+pub(crate) fn reference_to<K: TypedResource>(owner: &K) -> OwnerReference {
     let resource = K::resource();
     OwnerReference {
         api_version: resource.api_version(),
@@ -50,36 +50,36 @@ pub(crate) fn reference_to<K: Known>(owner: &K) -> OwnerReference {
     }
 }
 
-/// Objects, sorted by their relation to an owner.
+/// Objects, classified by their relation to an owner.
 #[derive(Debug)]
-pub(crate) struct Sorted<K> {
+pub(crate) struct Classified<K> {
     /// The matching objects that it controls.
-    pub(crate) mine: Vec<Arc<K>>,
+    pub(crate) owned: Vec<Arc<K>>,
     /// The matching orphans.
     pub(crate) adopt: Vec<Arc<K>>,
     /// The objects that it controls and that no longer match.
     pub(crate) release: Vec<Arc<K>>,
 }
 
-/// Sorts the objects of the owner's namespace.
-pub(crate) fn sort<K: Object>(
+/// Classifies the objects of the owner's namespace.
+pub(crate) fn classify<K: Object>(
     owner: &impl Object,
     selector: &Selector,
     objects: impl IntoIterator<Item = Arc<K>>,
-) -> Sorted<K> {
-    let mut sorted = Sorted { mine: Vec::new(), adopt: Vec::new(), release: Vec::new() };
+) -> Classified<K> {
+    let mut classified = Classified { owned: Vec::new(), adopt: Vec::new(), release: Vec::new() };
     for object in objects {
         let matches = selector.matches(&object.meta().labels);
         match controller_of(object.meta()) {
             Some(reference) if reference.uid != owner.uid() => {}
-            Some(_) if matches => sorted.mine.push(object),
+            Some(_) if matches => classified.owned.push(object),
             Some(_) if owner.is_deleting() => {}
-            Some(_) => sorted.release.push(object),
-            None if matches && !owner.is_deleting() && !object.is_deleting() => sorted.adopt.push(object),
+            Some(_) => classified.release.push(object),
+            None if matches && !owner.is_deleting() && !object.is_deleting() => classified.adopt.push(object),
             None => {}
         }
     }
-    sorted
+    classified
 }
 
 #[cfg(test)]
@@ -113,21 +113,21 @@ mod tests {
             serde_json::from_value(json!({"metadata": {"name": name, "namespace": "d"}, "spec": spec})).unwrap()
         };
         let sets = Store::of(Vec::new(), [set("one", "web"), set("other", "db"), set("two", "web")]);
-        let concerned = |owner: Option<(&str, &str)>| -> Vec<String> {
+        let affected_keys = |owner: Option<(&str, &str)>| -> Vec<String> {
             let owners = owner.map(|(version, kind)| {
                 json!([{"apiVersion": version, "kind": kind, "name": "x", "uid": "u", "controller": true}])
             });
             let meta = json!({"name": "p", "namespace": "d", "labels": {"app": "web"}, "ownerReferences": owners});
             let pod: Pod = serde_json::from_value(json!({"metadata": meta})).unwrap();
-            super::concerned(&pod, &sets, |set| selector::of(&set.spec.selector))
+            super::affected_keys(&pod, &sets, |set| selector::from_typed(&set.spec.selector))
                 .iter()
                 .map(ToString::to_string)
                 .collect()
         };
-        assert_eq!(concerned(Some(("apps/v1", "ReplicaSet"))), ["d/x"]);
-        assert_eq!(concerned(None), ["d/one", "d/two"]);
+        assert_eq!(affected_keys(Some(("apps/v1", "ReplicaSet"))), ["d/x"]);
+        assert_eq!(affected_keys(None), ["d/one", "d/two"]);
         for foreign in [("example.com/v1", "ReplicaSet"), ("v1", "ReplicaSet"), ("apps/v1", "StatefulSet")] {
-            assert!(concerned(Some(foreign)).is_empty(), "{foreign:?}");
+            assert!(affected_keys(Some(foreign)).is_empty(), "{foreign:?}");
         }
     }
 
@@ -142,15 +142,15 @@ mod tests {
             pod("foreign", "web", Some("v")),
             pod("unrelated", "other", None),
         ];
-        let sorted = sort(&owner, &selector, pods.clone());
-        assert_eq!(names(&sorted.mine), ["mine"]);
-        assert_eq!(names(&sorted.adopt), ["orphan"]);
-        assert_eq!(names(&sorted.release), ["strayed"]);
+        let classified = classify(&owner, &selector, pods.clone());
+        assert_eq!(names(&classified.owned), ["mine"]);
+        assert_eq!(names(&classified.adopt), ["orphan"]);
+        assert_eq!(names(&classified.release), ["strayed"]);
 
         let mut terminating = owner.clone();
         terminating.metadata.deletion_timestamp =
             Some(k8s_openapi::apimachinery::pkg::apis::meta::v1::Time(jiff::Timestamp::UNIX_EPOCH));
-        let sorted = sort(&terminating, &selector, pods);
-        assert_eq!((sorted.mine.len(), sorted.adopt.len(), sorted.release.len()), (1, 0, 0));
+        let classified = classify(&terminating, &selector, pods);
+        assert_eq!((classified.owned.len(), classified.adopt.len(), classified.release.len()), (1, 0, 0));
     }
 }

@@ -16,8 +16,8 @@ pub(crate) fn fits(spec: &PodSpec, node: &Node) -> bool {
 
 fn matches(selector: &NodeSelector, node: &Node) -> bool {
     let name = node.metadata.name.as_deref().unwrap_or_default();
-    let none = BTreeMap::new();
-    let labels = node.metadata.labels.as_ref().unwrap_or(&none);
+    let empty = BTreeMap::new();
+    let labels = node.metadata.labels.as_ref().unwrap_or(&empty);
     selector.node_selector_terms.iter().any(|term| node_term(term).matches(name, labels))
 }
 
@@ -26,12 +26,12 @@ mod tests {
     use serde_json::{Value, json};
 
     fn fits(spec: Value) -> bool {
-        let mut whole = json!({"containers": []});
+        let mut pod_spec = json!({"containers": []});
         for (name, value) in spec.as_object().into_iter().flatten() {
-            whole[name] = value.clone();
+            pod_spec[name] = value.clone();
         }
         let node = json!({"metadata": {"name": "n1", "labels": {"disk": "ssd", "cpus": "8"}}});
-        super::fits(&serde_json::from_value(whole).unwrap(), &serde_json::from_value(node).unwrap())
+        super::fits(&serde_json::from_value(pod_spec).unwrap(), &serde_json::from_value(node).unwrap())
     }
 
     fn term(terms: Value) -> Value {

@@ -28,38 +28,38 @@ pub(crate) fn is_terminating(pod: &Pod) -> bool {
     !is_finished(pod) && pod.is_deleting()
 }
 
-/// A claim that a volume of a pod names.
+/// A claim that a Pod's volume references.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Claimed {
+pub(crate) struct ClaimRef {
     /// Its namespace and name.
     pub(crate) key: ObjectKey,
     /// Whether it belongs to an ephemeral volume, and so is controlled by the Pod.
     pub(crate) ephemeral: bool,
 }
 
-/// The claims that the pod's volumes name.
-pub(crate) fn claims(pod: &Pod) -> impl Iterator<Item = Claimed> + '_ {
+/// The claims that the Pod's volumes reference.
+pub(crate) fn claims(pod: &Pod) -> impl Iterator<Item = ClaimRef> + '_ {
     claims_of(pod.key(), pod.spec.as_ref().and_then(|spec| spec.volumes.as_deref()).unwrap_or_default())
 }
 
-/// The claims that these volumes of the Pod `at` name.
-pub(crate) fn claims_of(at: ObjectKey, volumes: &[Volume]) -> impl Iterator<Item = Claimed> + '_ {
+/// The claims that these volumes of the Pod `pod_key` reference.
+pub(crate) fn claims_of(pod_key: ObjectKey, volumes: &[Volume]) -> impl Iterator<Item = ClaimRef> + '_ {
     volumes.iter().filter_map(move |volume| {
         let (name, ephemeral) = match (&volume.persistent_volume_claim, &volume.ephemeral) {
             (Some(source), _) => (source.claim_name.clone(), false),
-            (None, Some(_)) => (format!("{}-{}", at.name, volume.name), true),
+            (None, Some(_)) => (format!("{}-{}", pod_key.name, volume.name), true),
             (None, None) => return None,
         };
-        Some(Claimed { key: ObjectKey::new(at.namespace.clone(), name), ephemeral })
+        Some(ClaimRef { key: ObjectKey::new(pod_key.namespace.clone(), name), ephemeral })
     })
 }
 
-/// The pod is ready.
+/// Whether the Pod is ready.
 pub(crate) fn is_ready(pod: &Pod) -> bool {
     conditions::of_pod(pod, "Ready").is_some_and(|c| c.status == "True")
 }
 
-/// Since when the pod is ready.
+/// When the Pod became ready.
 pub(crate) fn ready_since(pod: &Pod) -> Option<Timestamp> {
     let ready = conditions::of_pod(pod, "Ready").filter(|c| c.status == "True")?;
     ready.last_transition_time.as_ref().map(|t| t.0)
@@ -86,10 +86,10 @@ pub(crate) fn next_available<'a>(
     if min_ready_seconds <= 0 {
         return None;
     }
-    let wait = jiff::SignedDuration::from_secs(i64::from(min_ready_seconds));
+    let min_ready = jiff::SignedDuration::from_secs(i64::from(min_ready_seconds));
     pods.into_iter()
         .filter(|pod| !is_available(pod, min_ready_seconds, now))
-        .filter_map(|pod| ready_since(pod)?.checked_add(wait).ok())
+        .filter_map(|pod| ready_since(pod)?.checked_add(min_ready).ok())
         .map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default())
         .min()
 }

@@ -14,12 +14,12 @@ const DELETION_COST: &str = "controller.kubernetes.io/pod-deletion-cost";
 
 /// Sorts Pods in deletion order. `related` are the Pods of all sets with the same owner; Pods that share a node with
 /// many of those go first.
-pub(crate) fn order(mut candidates: Vec<Arc<Pod>>, related: &[Arc<Pod>], now: Timestamp) -> Vec<Arc<Pod>> {
-    let mut on_node: HashMap<String, usize> = HashMap::new();
+pub(crate) fn deletion_order(mut candidates: Vec<Arc<Pod>>, related: &[Arc<Pod>], now: Timestamp) -> Vec<Arc<Pod>> {
+    let mut pods_per_node: HashMap<String, usize> = HashMap::new();
     for pod in related.iter().filter(|p| pods::is_active(p)) {
-        *on_node.entry(node(pod).to_owned()).or_default() += 1;
+        *pods_per_node.entry(node(pod).to_owned()).or_default() += 1;
     }
-    candidates.sort_by(|a, b| compare(a, b, &on_node, now));
+    candidates.sort_by(|a, b| compare(a, b, &pods_per_node, now));
     candidates
 }
 
@@ -27,12 +27,12 @@ fn node(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default()
 }
 
-fn compare(a: &Pod, b: &Pod, on_node: &HashMap<String, usize>, now: Timestamp) -> Ordering {
-    let colocated = |pod: &Pod| Reverse(on_node.get(node(pod)).copied().unwrap_or(0));
+fn compare(a: &Pod, b: &Pod, pods_per_node: &HashMap<String, usize>, now: Timestamp) -> Ordering {
+    let colocated = |pod: &Pod| Reverse(pods_per_node.get(node(pod)).copied().unwrap_or(0));
     // Unscheduled, not started, not ready, low deletion cost, on a crowded node.
     (!node(a).is_empty())
         .cmp(&!node(b).is_empty())
-        .then_with(|| started(a).cmp(&started(b)))
+        .then_with(|| phase_rank(a).cmp(&phase_rank(b)))
         .then_with(|| pods::is_ready(a).cmp(&pods::is_ready(b)))
         .then_with(|| cost(a).cmp(&cost(b)))
         .then_with(|| colocated(a).cmp(&colocated(b)))
@@ -42,7 +42,7 @@ fn compare(a: &Pod, b: &Pod, on_node: &HashMap<String, usize>, now: Timestamp) -
             _ => Ordering::Equal,
         })
         .then_with(|| restarts(b).cmp(&restarts(a)))
-        .then_with(|| match (created(a), created(b)) {
+        .then_with(|| match (creation_time(a), creation_time(b)) {
             (Some(x), Some(y)) if x != y => by_age(a, b, x, y, now),
             (x, y) => x.is_some().cmp(&y.is_some()),
         })
@@ -57,7 +57,7 @@ fn by_age(a: &Pod, b: &Pod, x: Timestamp, y: Timestamp, now: Timestamp) -> Order
     rank(x).cmp(&rank(y)).then_with(|| a.uid().cmp(b.uid()))
 }
 
-fn started(pod: &Pod) -> u8 {
+fn phase_rank(pod: &Pod) -> u8 {
     match pods::phase(pod) {
         "Unknown" => 1,
         "Running" => 2,
@@ -78,7 +78,7 @@ fn restarts(pod: &Pod) -> (i32, i32) {
     (max_restarts(&status.container_statuses), max_restarts(&status.init_container_statuses))
 }
 
-fn created(pod: &Pod) -> Option<Timestamp> {
+fn creation_time(pod: &Pod) -> Option<Timestamp> {
     pod.metadata.creation_timestamp.as_ref().map(|t| t.0)
 }
 
@@ -91,29 +91,29 @@ mod tests {
         "2026-01-01T12:00:00Z".parse().unwrap()
     }
 
-    fn pod(name: &str, node: &str, phase: &str, ready_since: Option<&str>, more: Value) -> Arc<Pod> {
+    fn pod(name: &str, node: &str, phase: &str, ready_since: Option<&str>, extra: Value) -> Arc<Pod> {
         let conditions = ready_since.map(|t| json!([{"type": "Ready", "status": "True", "lastTransitionTime": t}]));
         let mut pod = json!({
             "metadata": {"name": name, "uid": name, "creationTimestamp": "2026-01-01T11:00:00Z"},
             "spec": {"nodeName": node, "containers": []},
             "status": {"phase": phase, "conditions": conditions},
         });
-        if let Some(annotations) = more.get("annotations") {
+        if let Some(annotations) = extra.get("annotations") {
             pod["metadata"]["annotations"] = annotations.clone();
         }
-        if let Some(created) = more.get("created") {
-            pod["metadata"]["creationTimestamp"] = created.clone();
+        if let Some(timestamp) = extra.get("created") {
+            pod["metadata"]["creationTimestamp"] = timestamp.clone();
         }
-        if let Some(restarts) = more.get("restarts") {
+        if let Some(restarts) = extra.get("restarts") {
             pod["status"]["containerStatuses"] =
                 json!([{"name": "c", "image": "", "imageID": "", "ready": true, "restartCount": restarts}]);
         }
         Arc::new(serde_json::from_value(pod).unwrap())
     }
 
-    fn first(a: Arc<Pod>, b: Arc<Pod>) -> String {
-        let forward = order(vec![a.clone(), b.clone()], &[], now());
-        let backward = order(vec![b, a], &[], now());
+    fn deleted_first(a: Arc<Pod>, b: Arc<Pod>) -> String {
+        let forward = deletion_order(vec![a.clone(), b.clone()], &[], now());
+        let backward = deletion_order(vec![b, a], &[], now());
         assert_eq!(forward[0].metadata.name, backward[0].metadata.name);
         forward[0].metadata.name.clone().unwrap()
     }
@@ -123,15 +123,18 @@ mod tests {
     #[test]
     fn the_least_useful_pods_are_deleted_first() {
         let good = || pod("good", "n", "Running", READY, Value::Null);
-        assert_eq!(first(good(), pod("unassigned", "", "Pending", None, Value::Null)), "unassigned");
-        assert_eq!(first(good(), pod("pending", "n", "Pending", None, Value::Null)), "pending");
-        assert_eq!(first(good(), pod("unready", "n", "Running", None, Value::Null)), "unready");
+        assert_eq!(deleted_first(good(), pod("unassigned", "", "Pending", None, Value::Null)), "unassigned");
+        assert_eq!(deleted_first(good(), pod("pending", "n", "Pending", None, Value::Null)), "pending");
+        assert_eq!(deleted_first(good(), pod("unready", "n", "Running", None, Value::Null)), "unready");
         let cheap = json!({"annotations": {DELETION_COST: "-5"}});
-        assert_eq!(first(good(), pod("cheap", "n", "Running", READY, cheap)), "cheap");
-        assert_eq!(first(good(), pod("fresh", "n", "Running", Some("2026-01-01T11:59:00Z"), Value::Null)), "fresh");
-        assert_eq!(first(good(), pod("shaky", "n", "Running", READY, json!({"restarts": 4}))), "shaky");
+        assert_eq!(deleted_first(good(), pod("cheap", "n", "Running", READY, cheap)), "cheap");
+        assert_eq!(
+            deleted_first(good(), pod("fresh", "n", "Running", Some("2026-01-01T11:59:00Z"), Value::Null)),
+            "fresh"
+        );
+        assert_eq!(deleted_first(good(), pod("shaky", "n", "Running", READY, json!({"restarts": 4}))), "shaky");
         let young = json!({"created": "2026-01-01T11:58:00Z"});
-        assert_eq!(first(good(), pod("young", "n", "Running", READY, young)), "young");
+        assert_eq!(deleted_first(good(), pod("young", "n", "Running", READY, young)), "young");
     }
 
     #[test]
@@ -139,6 +142,6 @@ mod tests {
         let pods = ["a", "b"].map(|n| pod(n, n, "Running", READY, Value::Null));
         let mut related = pods.to_vec();
         related.push(pod("other", "b", "Running", READY, Value::Null));
-        assert_eq!(order(pods.to_vec(), &related, now())[0].metadata.name.as_deref(), Some("b"));
+        assert_eq!(deletion_order(pods.to_vec(), &related, now())[0].metadata.name.as_deref(), Some("b"));
     }
 }

@@ -1,20 +1,21 @@
 //! Storing the ControllerRevision that [`super::history`] planned.
 
 use k8s_openapi::api::apps::v1::ControllerRevision;
-use trireme_client::{Client, Error, Known, Object, PostParams};
+use trireme_client::{Client, Error, Object, PostParams, TypedResource};
 
-use super::history::Current;
+use super::history::CurrentRevision;
 
-/// Makes the revision of the owner's template exist and be the newest. `collided` returns the owner with its collision count raised.
+/// Ensures that the revision of the owner's template exists and is the newest. `on_collision` returns the owner with
+/// its collision count incremented.
 ///
 /// # Errors
-/// A request failed, or another template has the same name. In that case the owner's collision count is raised, so that the
-/// next reconcile chooses another name.
-pub(crate) async fn store<O: Known>(
+/// A request failed, or another template has the same name. In that case the owner's collision count is raised, so that
+/// the next reconcile chooses another name.
+pub(crate) async fn store<O: TypedResource>(
     client: &Client,
     owner: &O,
-    current: &Current,
-    collided: impl FnOnce() -> O,
+    current: &CurrentRevision,
+    on_collision: impl FnOnce() -> O,
 ) -> Result<(), Error> {
     let key = owner.key();
     let api = client.namespaced::<ControllerRevision>(&key.namespace);
@@ -31,6 +32,6 @@ pub(crate) async fn store<O: Known>(
     if api.get(&current.revision.key().name).await?.data == current.revision.data {
         return Ok(());
     }
-    client.namespaced::<O>(&key.namespace).update_status(&PostParams::default(), &collided()).await?;
+    client.namespaced::<O>(&key.namespace).update_status(&PostParams::default(), &on_collision()).await?;
     Err(error)
 }

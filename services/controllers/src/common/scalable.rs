@@ -14,7 +14,8 @@ pub(crate) async fn resource(client: &Client, api_version: &str, kind: &str) -> 
     }
 }
 
-/// Looks a kind up in its API group's discovery document. Returns its resource and whether that has a `scale` subresource.
+/// Looks a kind up in its API group's discovery document. Returns its resource and whether that has a `scale`
+/// subresource.
 pub(crate) async fn discover(
     client: &Client,
     api_version: &str,

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{Taint, Toleration};
 pub(crate) use trireme_client::placement::tolerates;
 pub(crate) use trireme_machinery::placement::{NO_EXECUTE, NO_SCHEDULE};
 
-/// One of the tolerations covers the taint.
-pub(crate) fn tolerated(tolerations: &[Toleration], taint: &Taint) -> bool {
+/// Whether any of the tolerations matches the taint.
+pub(crate) fn is_tolerated(tolerations: &[Toleration], taint: &Taint) -> bool {
     tolerations.iter().any(|t| tolerates(t, taint))
 }

@@ -18,21 +18,21 @@ use crate::common::owner;
 struct CronJobs {
     client: Client,
     events: EventRecorder,
-    crons: Store<CronJob>,
+    cron_jobs: Store<CronJob>,
     jobs: Store<Job>,
     clock: Clock,
 }
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let (crons, jobs) = (cluster.cron_jobs(), cluster.jobs());
+    let (cron_jobs, jobs) = (cluster.cron_jobs(), cluster.jobs());
     let controller = cluster
         .controller("cronjob")
-        .watch(&crons, |cron| vec![cron.key()])
+        .watch(&cron_jobs, |cron| vec![cron.key()])
         .watch(&jobs, |job| owner::controller_key::<CronJob>(job).into_iter().collect());
     let reconciler = CronJobs {
         client: cluster.client.clone(),
         events: cluster.events("cronjob-controller"),
-        crons: crons.store(),
+        cron_jobs: cron_jobs.store(),
         jobs: jobs.store(),
         clock: cluster.clock.clone(),
     };
@@ -42,7 +42,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 #[async_trait::async_trait]
 impl Reconciler for CronJobs {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let Some(mut cron) = self.crons.get(key).map(Arc::unwrap_or_clone) else { return Ok(Action::Done) };
+        let Some(mut cron) = self.cron_jobs.get(key).map(Arc::unwrap_or_clone) else { return Ok(Action::Done) };
         let mut plan = plan::plan(&cron, &self.jobs_of(&cron).await?, self.clock.now());
         self.update_status(&mut cron, &plan.status).await?;
         plan.events.iter().for_each(|event| event.record(&self.events, &cron));
@@ -54,10 +54,10 @@ impl Reconciler for CronJobs {
             ignore_not_found(jobs.delete(&name, &params).await)
                 .inspect_err(|error| warn("FailedDelete", format!("Deleted job: {error}")))?;
             self.events.event(&cron, EventType::Normal, "SuccessfulDelete", format!("Deleted job {name}"));
-            plan.status.active.iter_mut().for_each(|all| all.retain(|active| active.uid != job.metadata.uid));
+            plan.status.active.iter_mut().for_each(|refs| refs.retain(|active| active.uid != job.metadata.uid));
         }
         if let Some((job, scheduled)) = &plan.create {
-            match jobs.create_certainly(job).await {
+            match jobs.create_with_retry(job).await {
                 Ok(job) => {
                     self.events.event(
                         &cron,

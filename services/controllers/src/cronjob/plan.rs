@@ -9,10 +9,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use trireme_client::{Object, events};
 
 use super::timing::timing;
-use crate::common::amounts::{length, remaining};
+use crate::common::amounts::{remaining, to_len};
 use crate::common::effects::PlannedEvent;
 use crate::common::owner;
-use crate::job::finished;
+use crate::job::finished_condition;
 
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 
@@ -37,10 +37,10 @@ pub(super) fn plan(cron: &CronJob, jobs: &[Arc<Job>], now: Timestamp) -> Plan {
     {
         let mut history: Vec<_> = jobs
             .iter()
-            .filter(|job| !job.is_deleting() && finished(job).is_some_and(|c| c.type_ == condition))
+            .filter(|job| !job.is_deleting() && finished_condition(job).is_some_and(|c| c.type_ == condition))
             .collect();
         history.sort_by_key(|job| (job.status.as_ref().and_then(|status| status.start_time.clone()), job.key()));
-        plan.delete.extend(history.into_iter().rev().skip(limit.map_or(usize::MAX, length)).cloned());
+        plan.delete.extend(history.into_iter().rev().skip(limit.map_or(usize::MAX, to_len)).cloned());
     }
     if !cron.is_deleting() && cron.spec.suspend != Some(true) {
         plan.schedule(cron, jobs, now);
@@ -63,7 +63,8 @@ impl Plan {
     fn recover(&mut self, cron: &CronJob, jobs: &[Arc<Job>]) {
         let recorded = self.status.last_schedule_time.clone();
         for job in jobs {
-            if let Some(time) = job.metadata.annotations.as_ref().and_then(|all| all.get(SCHEDULED_AT)?.parse().ok())
+            if let Some(time) =
+                job.metadata.annotations.as_ref().and_then(|annotations| annotations.get(SCHEDULED_AT)?.parse().ok())
                 && Some(Time(time)) > recorded
                 && job.key().name == job_name(cron, time)
                 && !self.is_active(job)
@@ -76,7 +77,7 @@ impl Plan {
     fn observe(&mut self, jobs: &[Arc<Job>]) {
         for active in self.status.active.take().into_iter().flatten() {
             let name = active.name.as_deref().unwrap_or_default();
-            match jobs.iter().find(|job| job.metadata.uid == active.uid).map(|job| finished(job)) {
+            match jobs.iter().find(|job| job.metadata.uid == active.uid).map(|job| finished_condition(job)) {
                 None => {
                     self.events.push(PlannedEvent::normal("MissingJob", format!("Active job went missing: {name}")))
                 }
@@ -87,7 +88,7 @@ impl Plan {
                 Some(None) => self.status.active.get_or_insert_default().push(active),
             }
         }
-        for job in jobs.iter().filter(|job| finished(job).is_none() && !job.is_deleting()) {
+        for job in jobs.iter().filter(|job| finished_condition(job).is_none() && !job.is_deleting()) {
             if !self.is_active(job) {
                 let message = format!("Saw a job that the controller did not create or forgot: {}", job.key().name);
                 self.events.push(PlannedEvent::warning("UnexpectedJob", message));
@@ -104,13 +105,13 @@ impl Plan {
         };
         self.requeue = timing.next.and_then(|next| remaining(next, 0, now));
         let Some(due) = timing.due else { return };
-        if timing.many_missed {
+        if timing.too_many_missed {
             let message =
                 "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
             self.events.push(PlannedEvent::warning("TooManyMissedTimes", message));
         }
         let job = job_for(cron, &due);
-        // `@every` can be due twice within the minute that a name stands for.
+        // `@every` can be due twice in one minute, and Job names have minute resolution.
         if jobs.iter().any(|existing| existing.metadata.name == job.metadata.name) {
             return;
         }
@@ -127,7 +128,7 @@ impl Plan {
     }
 }
 
-/// The name follows from the scheduled time, so two attempts cannot start the same run twice.
+/// The name is derived from the scheduled time, so two attempts cannot start the same run twice.
 fn job_name(cron: &CronJob, scheduled: Timestamp) -> String {
     format!("{}-{}", cron.key().name, scheduled.as_second() / 60)
 }
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn the_concurrency_policy_covers_a_job_that_a_crash_left_out_of_the_status() {
+    fn concurrency_policy_covers_jobs_missing_from_the_status() {
         for (policy, creates, deletes) in [("Allow", true, 0), ("Forbid", false, 0), ("Replace", true, 1)] {
             let spec = json!({"schedule": "@hourly", "concurrencyPolicy": policy});
             let jobs = [Arc::new(plan_at("01T01:00", &spec, &[]).create.unwrap().0)];

@@ -8,16 +8,16 @@ use trireme_machinery::cron::Schedule;
 use crate::common::effects::PlannedEvent;
 
 /// More missed runs than this are reported.
-const MANY_MISSED: usize = 100;
+const MAX_MISSED_RUNS: usize = 100;
 
 pub(super) struct Timing {
     /// The most recent scheduled time that has not run and is within the starting deadline. Earlier ones are skipped.
     pub(super) due: Option<Zoned>,
-    pub(super) many_missed: bool,
+    pub(super) too_many_missed: bool,
     pub(super) next: Option<Timestamp>,
 }
 
-/// Without `timeZone` a schedule is in UTC, so that it does not depend on which worker has it.
+/// Without `timeZone` a schedule is in UTC, so that it does not depend on the worker's local time zone.
 pub(super) fn timing(cron: &CronJob, last_run: Option<Timestamp>, now: Timestamp) -> Result<Timing, PlannedEvent> {
     let text = &cron.spec.schedule;
     let schedule = Schedule::parse(text).map_err(|reason| {
@@ -38,7 +38,7 @@ pub(super) fn timing(cron: &CronJob, last_run: Option<Timestamp>, now: Timestamp
     let latest = schedule.latest(since, now, &zone);
     let times = std::iter::successors(schedule.next(earliest, &zone), |time| schedule.next(*time, &zone));
     Ok(Timing {
-        many_missed: times.take_while(|time| *time <= now).nth(MANY_MISSED).is_some(),
+        too_many_missed: times.take_while(|time| *time <= now).nth(MAX_MISSED_RUNS).is_some(),
         next: schedule.next(latest.unwrap_or(since), &zone),
         due: latest.filter(|time| *time >= earliest).map(|time| time.to_zoned(zone)),
     })

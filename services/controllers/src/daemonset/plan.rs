@@ -12,16 +12,16 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use trireme_client::Object;
 
 use crate::common::conditions::count;
-use crate::common::history::{HASH, hash_of};
-use crate::common::taint::{NO_EXECUTE, NO_SCHEDULE, tolerated};
+use crate::common::history::{HASH_LABEL, hash_of};
+use crate::common::taint::{NO_EXECUTE, NO_SCHEDULE, is_tolerated};
 use crate::common::{amounts, placement, pods};
 use crate::slim::Pod;
 
 /// The legacy label with a Pod's template generation.
-const GENERATION: &str = "pod-template-generation";
+const GENERATION_LABEL: &str = "pod-template-generation";
 const GENERATION_ANNOTATION: &str = "deprecated.daemonset.template.generation";
 /// The taints that every DaemonSet Pod tolerates.
-const TOLERATED: [(&str, &str); 6] = [
+const DEFAULT_TOLERATIONS: [(&str, &str); 6] = [
     ("node.kubernetes.io/not-ready", NO_EXECUTE),
     ("node.kubernetes.io/unreachable", NO_EXECUTE),
     ("node.kubernetes.io/disk-pressure", NO_SCHEDULE),
@@ -41,7 +41,7 @@ pub(super) struct Observed<'a> {
     pub(super) hash: &'a str,
     pub(super) now: Timestamp,
     /// Whether a node is backing off after its Pod failed.
-    pub(super) backing_off: &'a (dyn Fn(&str) -> bool + Sync),
+    pub(super) is_backing_off: &'a (dyn Fn(&str) -> bool + Sync),
 }
 
 /// The writes to make.
@@ -63,37 +63,37 @@ fn min_ready(set: &DaemonSet) -> i32 {
 }
 
 fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
-    let mut all = spec.tolerations.clone().unwrap_or_default();
+    let mut tolerations = spec.tolerations.clone().unwrap_or_default();
     let network = spec.host_network.unwrap_or(false).then_some((NETWORK_UNAVAILABLE, NO_SCHEDULE));
-    for (key, effect) in TOLERATED.into_iter().chain(network) {
+    for (key, effect) in DEFAULT_TOLERATIONS.into_iter().chain(network) {
         let toleration = Toleration {
             key: Some(key.to_owned()),
             operator: Some("Exists".to_owned()),
             effect: Some(effect.to_owned()),
             ..Toleration::default()
         };
-        let same = |t: &Toleration| t.key == toleration.key && t.effect == toleration.effect;
-        match all.iter_mut().find(|t| same(t)) {
-            Some(known) => *known = toleration,
-            None => all.push(toleration),
+        let is_same = |t: &Toleration| t.key == toleration.key && t.effect == toleration.effect;
+        match tolerations.iter_mut().find(|t| is_same(t)) {
+            Some(existing) => *existing = toleration,
+            None => tolerations.push(toleration),
         }
     }
-    all
+    tolerations
 }
 
 /// Whether a Pod should be created on the node, and whether an existing one may keep running.
-fn wanted(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
-    let named = spec.node_name.as_deref().filter(|n| !n.is_empty());
-    if named.is_some_and(|n| Some(n) != node.metadata.name.as_deref()) || !placement::fits(spec, node) {
+fn should_run_on(spec: &PodSpec, tolerations: &[Toleration], node: &Node) -> (bool, bool) {
+    let node_name = spec.node_name.as_deref().filter(|n| !n.is_empty());
+    if node_name.is_some_and(|n| Some(n) != node.metadata.name.as_deref()) || !placement::fits(spec, node) {
         return (false, false);
     }
     let taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
-    let is_untolerated = |effect: &str| taints.iter().any(|t| t.effect == effect && !tolerated(tolerations, t));
+    let is_untolerated = |effect: &str| taints.iter().any(|t| t.effect == effect && !is_tolerated(tolerations, t));
     (!is_untolerated(NO_SCHEDULE) && !is_untolerated(NO_EXECUTE), !is_untolerated(NO_EXECUTE))
 }
 
 /// The node that a Pod is bound to or targets.
-fn target(pod: &Pod) -> Option<String> {
+fn target_node(pod: &Pod) -> Option<String> {
     let spec = pod.spec.as_ref()?;
     if let Some(node) = spec.node_name.clone().filter(|n| !n.is_empty()) {
         return Some(node);
@@ -107,16 +107,16 @@ fn target(pod: &Pod) -> Option<String> {
 type ByNode = BTreeMap<String, Vec<Arc<Pod>>>;
 
 /// The Pods of each node: scheduled ones first, and then by age.
-fn by_node(all: &[Arc<Pod>]) -> ByNode {
+fn by_node(daemon_pods: &[Arc<Pod>]) -> ByNode {
     let mut nodes: ByNode = BTreeMap::new();
-    for pod in all.iter().filter(|p| !(pods::is_finished(p) && p.is_deleting())) {
-        if let Some(node) = target(pod) {
+    for pod in daemon_pods.iter().filter(|p| !(pods::is_finished(p) && p.is_deleting())) {
+        if let Some(node) = target_node(pod) {
             nodes.entry(node).or_default().push(pod.clone());
         }
     }
-    let placed = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.as_ref()).is_some();
+    let is_scheduled = |pod: &Pod| pod.spec.as_ref().and_then(|s| s.node_name.as_ref()).is_some();
     for pods in nodes.values_mut() {
-        pods.sort_by_key(|p| (!placed(p), p.metadata.creation_timestamp.as_ref().map(|t| t.0), p.key()));
+        pods.sort_by_key(|p| (!is_scheduled(p), p.metadata.creation_timestamp.as_ref().map(|t| t.0), p.key()));
     }
     nodes
 }
@@ -127,19 +127,19 @@ fn generation(set: &DaemonSet) -> Option<&str> {
 }
 
 fn is_updated(set: &DaemonSet, pod: &Pod, hash: &str) -> bool {
-    let label = pod.metadata.labels.as_ref().and_then(|l| l.get(GENERATION)).map(String::as_str);
+    let label = pod.metadata.labels.as_ref().and_then(|l| l.get(GENERATION_LABEL)).map(String::as_str);
     hash_of(&pod.metadata) == hash || (label.is_some() && label == generation(set))
 }
 
-fn share(value: Option<&IntOrString>, total: usize) -> usize {
-    amounts::length(amounts::scaled(value, i32::try_from(total).unwrap_or(i32::MAX), true))
+fn scaled_count(value: Option<&IntOrString>, total: usize) -> usize {
+    amounts::to_len(amounts::scaled(value, i32::try_from(total).unwrap_or(i32::MAX), true))
 }
 
 /// `maxSurge` and `maxUnavailable` for this many nodes.
 fn surge_and_unavailable(set: &DaemonSet, nodes: usize) -> (usize, usize) {
     let rolling = set.spec.update_strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
-    let surge = share(rolling.and_then(|r| r.max_surge.as_ref()), nodes);
-    let unavailable = share(rolling.and_then(|r| r.max_unavailable.as_ref()), nodes);
+    let surge = scaled_count(rolling.and_then(|r| r.max_surge.as_ref()), nodes);
+    let unavailable = scaled_count(rolling.and_then(|r| r.max_unavailable.as_ref()), nodes);
     if nodes > 0 && surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
 }
 
@@ -148,35 +148,35 @@ fn is_rolling(set: &DaemonSet) -> bool {
     strategy.is_none_or(|s| s == "RollingUpdate")
 }
 
-/// Plans a reconciliation: first one Pod on each eligible node and then, once that holds, the update.
+/// Plans a reconcile: first ensures one Pod on each eligible node, and once that is done, continues the rolling update.
 pub(super) fn plan(observed: &Observed<'_>) -> Plan {
     if observed.set.is_deleting() {
         return Plan::default();
     }
-    let mut plan = place(observed);
+    let mut plan = sync_nodes(observed);
     if plan.create.is_empty() && plan.delete.is_empty() && is_rolling(observed.set) {
-        update(observed, &mut plan);
+        rolling_update(observed, &mut plan);
     }
     plan
 }
 
-fn place(observed: &Observed<'_>) -> Plan {
+fn sync_nodes(observed: &Observed<'_>) -> Plan {
     let mut plan = Plan::default();
     let spec = spec(observed.set);
     let tolerations = tolerations(&spec);
     let mut nodes = by_node(observed.pods);
-    let surges = is_rolling(observed.set) && surge_and_unavailable(observed.set, 1).0 > 0;
+    let has_surge = is_rolling(observed.set) && surge_and_unavailable(observed.set, 1).0 > 0;
     for node in observed.nodes {
         let name = node.key().name;
         let found = nodes.remove(&name);
-        let (should_create, keep) = wanted(&spec, &tolerations, node);
+        let (should_create, should_keep) = should_run_on(&spec, &tolerations, node);
         let Some(found) = found else {
             if should_create {
                 plan.create.push(name);
             }
             continue;
         };
-        if !keep {
+        if !should_keep {
             plan.delete.extend(found.into_iter().filter(|p| !p.is_deleting()));
             continue;
         }
@@ -184,25 +184,31 @@ fn place(observed: &Observed<'_>) -> Plan {
         for pod in found.into_iter().filter(|p| !p.is_deleting()) {
             if !pods::is_finished(&pod) {
                 running.push(pod);
-            } else if pods::phase(&pod) == "Succeeded" || !(observed.backing_off)(&name) {
+            } else if pods::phase(&pod) == "Succeeded" || !(observed.is_backing_off)(&name) {
                 plan.terminated.push((pod.clone(), name.clone()));
                 plan.delete.push(pod);
             }
         }
-        if surges {
-            place_surging(observed, &mut plan, running, should_create, name);
+        if has_surge {
+            sync_surging_node(observed, &mut plan, running, should_create, name);
         } else {
             plan.delete.extend(running.into_iter().skip(1));
         }
     }
     // Pods that target deleted nodes will never be scheduled.
-    let unplaced = |p: &Arc<Pod>| p.spec.as_ref().is_some_and(|s| s.node_name.is_none()) && !p.is_deleting();
-    plan.delete.extend(nodes.into_values().flatten().filter(unplaced));
+    let is_unscheduled = |p: &Arc<Pod>| p.spec.as_ref().is_some_and(|s| s.node_name.is_none()) && !p.is_deleting();
+    plan.delete.extend(nodes.into_values().flatten().filter(is_unscheduled));
     plan
 }
 
 /// During a surge a node may have an old and a new Pod. The old one is deleted when the new one is available.
-fn place_surging(observed: &Observed<'_>, plan: &mut Plan, running: Vec<Arc<Pod>>, should_create: bool, node: String) {
+fn sync_surging_node(
+    observed: &Observed<'_>,
+    plan: &mut Plan,
+    running: Vec<Arc<Pod>>,
+    should_create: bool,
+    node: String,
+) {
     if running.is_empty() && should_create {
         plan.create.push(node);
     }
@@ -218,12 +224,12 @@ fn place_surging(observed: &Observed<'_>, plan: &mut Plan, running: Vec<Arc<Pod>
     }
 }
 
-fn update(observed: &Observed<'_>, plan: &mut Plan) {
+fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
     let set = observed.set;
     let spec = spec(set);
     let tolerations = tolerations(&spec);
     let eligible: BTreeMap<String, bool> =
-        observed.nodes.iter().map(|n| (n.key().name, wanted(&spec, &tolerations, n).0)).collect();
+        observed.nodes.iter().map(|n| (n.key().name, should_run_on(&spec, &tolerations, n).0)).collect();
     let desired = eligible.values().filter(|e| **e).count();
     let (surge, unavailable) = surge_and_unavailable(set, desired);
     let available = |pod: &Pod| pods::is_available(pod, min_ready(set), observed.now);
@@ -232,43 +238,43 @@ fn update(observed: &Observed<'_>, plan: &mut Plan) {
         nodes.entry(name.clone()).or_default();
     }
 
-    let (mut free, mut candidates, mut new_nodes) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut missing, mut surging) = (0, 0);
+    let (mut deletable, mut candidates, mut new_nodes) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut unavailable_count, mut surging) = (0, 0);
     for (name, found) in &nodes {
         let (new, old): (Vec<_>, Vec<_>) =
             found.iter().filter(|p| !p.is_deleting()).partition(|p| is_updated(set, p, observed.hash));
         match (new.as_slice(), old.as_slice()) {
             ([], [old]) if !available(old) => {
-                missing += 1;
+                unavailable_count += 1;
                 if surge > 0 && eligible.get(name) == Some(&true) {
                     plan.create.push(name.clone());
                 } else {
-                    free.push((*old).clone());
+                    deletable.push((*old).clone());
                 }
             }
             ([], [old]) => {
                 candidates.push((*old).clone());
                 new_nodes.push(name.clone());
             }
-            ([new], []) => missing += usize::from(!available(new)),
+            ([new], []) => unavailable_count += usize::from(!available(new)),
             ([new], [old]) if surge > 0 => {
                 if available(new) {
-                    free.push((*old).clone())
+                    deletable.push((*old).clone())
                 } else {
                     surging += 1
                 }
             }
             _ => {
-                missing += 1;
+                unavailable_count += 1;
                 surging += 1;
             }
         }
     }
-    plan.delete.extend(free);
+    plan.delete.extend(deletable);
     if surge > 0 {
         plan.create.extend(new_nodes.into_iter().take(surge.saturating_sub(surging)));
     } else {
-        plan.delete.extend(candidates.into_iter().take(unavailable.saturating_sub(missing)));
+        plan.delete.extend(candidates.into_iter().take(unavailable.saturating_sub(unavailable_count)));
     }
 }
 
@@ -276,9 +282,9 @@ fn update(observed: &Observed<'_>, plan: &mut Plan) {
 pub(super) fn template_for(set: &DaemonSet, hash: &str, node: &str) -> PodTemplateSpec {
     let mut template = set.spec.template.clone();
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
-    labels.insert(HASH.to_owned(), hash.to_owned());
+    labels.insert(HASH_LABEL.to_owned(), hash.to_owned());
     if let Some(generation) = generation(set) {
-        labels.insert(GENERATION.to_owned(), generation.to_owned());
+        labels.insert(GENERATION_LABEL.to_owned(), generation.to_owned());
     }
     let spec = template.spec.get_or_insert_default();
     spec.tolerations = Some(tolerations(spec));
@@ -306,7 +312,7 @@ pub(super) fn status(observed: &Observed<'_>) -> Option<DaemonSetStatus> {
     let (mut desired, mut current, mut misscheduled, mut ready, mut updated, mut available) = (0, 0, 0, 0, 0, 0);
     for node in observed.nodes {
         let pod = nodes.get(&node.key().name).and_then(|pods| pods.first());
-        match (wanted(&spec, &tolerations, node).0, pod) {
+        match (should_run_on(&spec, &tolerations, node).0, pod) {
             (true, found) => {
                 desired += 1;
                 let Some(pod) = found else { continue };
@@ -331,13 +337,13 @@ pub(super) fn status(observed: &Observed<'_>) -> Option<DaemonSetStatus> {
         collision_count: old.collision_count,
         conditions: old.conditions.clone(),
     };
-    let zero = |s: &DaemonSetStatus| DaemonSetStatus {
+    let normalize = |s: &DaemonSetStatus| DaemonSetStatus {
         updated_number_scheduled: Some(s.updated_number_scheduled.unwrap_or(0)),
         number_available: Some(s.number_available.unwrap_or(0)),
         number_unavailable: Some(s.number_unavailable.unwrap_or(0)),
         ..s.clone()
     };
-    (zero(&old) != zero(&status)).then_some(status)
+    (normalize(&old) != normalize(&status)).then_some(status)
 }
 
 #[cfg(test)]
@@ -371,7 +377,7 @@ mod tests {
         let ready = if phase == "Running" { "True" } else { "False" };
         Arc::new(
             serde_json::from_value(json!({
-                "metadata": {"name": name, "uid": name, "labels": {"app": "d", HASH: hash}},
+                "metadata": {"name": name, "uid": name, "labels": {"app": "d", HASH_LABEL: hash}},
                 "spec": {"nodeName": node, "containers": []},
                 "status": {"phase": phase, "conditions": [{"type": "Ready", "status": ready}]},
             }))
@@ -380,7 +386,8 @@ mod tests {
     }
 
     fn run(set: &DaemonSet, nodes: &[Arc<Node>], pods: &[Arc<Pod>]) -> (Vec<String>, Vec<String>) {
-        let observed = Observed { set, nodes, pods, hash: "new", now: Timestamp::UNIX_EPOCH, backing_off: &|_| false };
+        let observed =
+            Observed { set, nodes, pods, hash: "new", now: Timestamp::UNIX_EPOCH, is_backing_off: &|_| false };
         let plan = plan(&observed);
         (plan.create, plan.delete.iter().map(|p| p.key().name).collect())
     }
@@ -390,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_on_every_node_that_fits() {
+    fn creates_a_pod_on_every_eligible_node() {
         let nodes = [
             node("a", "ssd", json!([])),
             node("b", "hdd", json!([])),
@@ -412,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_takes_one_node_after_another() {
+    fn rolling_update_replaces_one_pod_at_a_time() {
         let nodes = ["a", "b", "c"].map(|n| node(n, "ssd", json!([])));
         let old = ["a", "b", "c"].map(|n| pod(n, n, "old", "Running"));
         assert_eq!(run(&rolling(), &nodes, &old), (vec![], names(&["a"])));
@@ -439,6 +446,6 @@ mod tests {
         let spec = template.spec.unwrap();
         assert_eq!(spec.tolerations.as_ref().unwrap().len(), 6);
         let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
-        assert_eq!(target(&pod).as_deref(), Some("n1"));
+        assert_eq!(target_node(&pod).as_deref(), Some("n1"));
     }
 }

@@ -6,7 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::scale::{max_unavailable, wanted};
+use super::scale::{desired, max_unavailable};
 use super::sets::size;
 use crate::common::conditions::count;
 
@@ -17,7 +17,7 @@ pub(super) const NEW_SET_AVAILABLE: &str = "NewReplicaSetAvailable";
 const TIMED_OUT: &str = "ProgressDeadlineExceeded";
 const PAUSED: &str = "DeploymentPaused";
 
-pub(super) fn deadline(deployment: &Deployment) -> Option<i64> {
+pub(super) fn progress_deadline(deployment: &Deployment) -> Option<i64> {
     deployment.spec.progress_deadline_seconds.filter(|s| *s != i32::MAX).map(i64::from)
 }
 
@@ -60,7 +60,7 @@ fn remove(status: &mut DeploymentStatus, kind: &str) {
 
 /// Records a pause or a resume in the condition, which restarts the deadline.
 pub(super) fn record_pause(deployment: &mut Deployment, now: Timestamp) {
-    if deadline(deployment).is_none() {
+    if progress_deadline(deployment).is_none() {
         return;
     }
     let paused = deployment.spec.paused.unwrap_or(false);
@@ -79,11 +79,11 @@ pub(super) fn record_pause(deployment: &mut Deployment, now: Timestamp) {
 
 /// Records the creation of the new set.
 pub(super) fn record_created(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
-    if deadline(deployment).is_some() {
-        let text = format!("Created new replica set {set_name:?}");
+    if progress_deadline(deployment).is_some() {
+        let message = format!("Created new replica set {set_name:?}");
         set(
             deployment.status.get_or_insert_default(),
-            condition(PROGRESSING, "True", "NewReplicaSetCreated", text, now),
+            condition(PROGRESSING, "True", "NewReplicaSetCreated", message, now),
         );
     }
 }
@@ -91,20 +91,23 @@ pub(super) fn record_created(deployment: &mut Deployment, set_name: &str, now: T
 /// Records that the new set already existed, unless there is a condition.
 pub(super) fn record_found(deployment: &mut Deployment, set_name: &str, now: Timestamp) {
     let status = deployment.status.get_or_insert_default();
-    if find(status, PROGRESSING).is_none() && deadline(deployment).is_some() {
-        let text = format!("Found new replica set {set_name:?}");
-        set(deployment.status.get_or_insert_default(), condition(PROGRESSING, "True", "FoundNewReplicaSet", text, now));
+    if find(status, PROGRESSING).is_none() && progress_deadline(deployment).is_some() {
+        let message = format!("Found new replica set {set_name:?}");
+        set(
+            deployment.status.get_or_insert_default(),
+            condition(PROGRESSING, "True", "FoundNewReplicaSet", message, now),
+        );
     }
 }
 
 /// Records that creating the new set failed. Returns false if that was recorded before.
-pub(super) fn create_failed(deployment: &mut Deployment, text: &str, now: Timestamp) -> bool {
-    if deadline(deployment).is_none() {
+pub(super) fn record_create_failure(deployment: &mut Deployment, message: &str, now: Timestamp) -> bool {
+    if progress_deadline(deployment).is_none() {
         return false;
     }
     let status = deployment.status.get_or_insert_default();
     let before = status.clone();
-    set(status, condition(PROGRESSING, "False", "ReplicaSetCreateError", text.to_owned(), now));
+    set(status, condition(PROGRESSING, "False", "ReplicaSetCreateError", message.to_owned(), now));
     *status != before
 }
 
@@ -139,100 +142,100 @@ fn terminating<'a>(sets: impl IntoIterator<Item = &'a ReplicaSet>) -> Option<i32
 }
 
 /// The counts and the Available condition; the other conditions are kept.
-pub(super) fn counted(
+pub(super) fn base_status(
     deployment: &Deployment,
     all: &[&ReplicaSet],
     new: Option<&ReplicaSet>,
     now: Timestamp,
 ) -> DeploymentStatus {
-    let each = || all.iter().copied();
-    let available = sum(each(), available);
+    let sets = || all.iter().copied();
+    let available = sum(sets(), available);
     let old = deployment.status.clone().unwrap_or_default();
     let mut status = DeploymentStatus {
         observed_generation: deployment.metadata.generation,
-        replicas: count(sum(each(), replicas)),
+        replicas: count(sum(sets(), replicas)),
         updated_replicas: count(new.map_or(0, replicas)),
-        ready_replicas: count(sum(each(), ready)),
+        ready_replicas: count(sum(sets(), ready)),
         available_replicas: count(available),
-        unavailable_replicas: count((sum(each(), size) - available).max(0)),
-        terminating_replicas: terminating(each()),
+        unavailable_replicas: count((sum(sets(), size) - available).max(0)),
+        terminating_replicas: terminating(sets()),
         collision_count: old.collision_count,
         conditions: old.conditions,
     };
-    let enough = available >= wanted(deployment) - max_unavailable(deployment);
-    let (is, reason, text) = if enough {
+    let has_minimum = available >= desired(deployment) - max_unavailable(deployment);
+    let (condition_status, reason, message) = if has_minimum {
         ("True", "MinimumReplicasAvailable", "Deployment has minimum availability.")
     } else {
         ("False", "MinimumReplicasUnavailable", "Deployment does not have minimum availability.")
     };
-    set(&mut status, condition(AVAILABLE, is, reason, text.to_owned(), now));
+    set(&mut status, condition(AVAILABLE, condition_status, reason, message.to_owned(), now));
     status
 }
 
 /// Whether this status shows a complete rollout.
-pub(super) fn complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
-    let wanted = wanted(deployment);
-    let is = |count: Option<i32>| count.unwrap_or(0) == wanted;
-    is(status.updated_replicas)
-        && is(status.replicas)
-        && is(status.available_replicas)
+pub(super) fn is_complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
+    let desired = desired(deployment);
+    let is_desired = |count: Option<i32>| count.unwrap_or(0) == desired;
+    is_desired(status.updated_replicas)
+        && is_desired(status.replicas)
+        && is_desired(status.available_replicas)
         && status.observed_generation >= deployment.metadata.generation
 }
 
-fn progressed(old: &DeploymentStatus, new: &DeploymentStatus) -> bool {
-    let n = |count: Option<i32>| count.unwrap_or(0);
-    let outdated = |status: &DeploymentStatus| n(status.replicas) - n(status.updated_replicas);
-    n(new.updated_replicas) > n(old.updated_replicas)
+fn has_progressed(old: &DeploymentStatus, new: &DeploymentStatus) -> bool {
+    let or_zero = |count: Option<i32>| count.unwrap_or(0);
+    let outdated = |status: &DeploymentStatus| or_zero(status.replicas) - or_zero(status.updated_replicas);
+    or_zero(new.updated_replicas) > or_zero(old.updated_replicas)
         || outdated(new) < outdated(old)
-        || n(new.ready_replicas) > n(old.ready_replicas)
-        || n(new.available_replicas) > n(old.available_replicas)
+        || or_zero(new.ready_replicas) > or_zero(old.ready_replicas)
+        || or_zero(new.available_replicas) > or_zero(old.available_replicas)
 }
 
 /// The full status during a rollout: the counts, and the Available, Progressing and ReplicaFailure conditions.
-pub(super) fn of_rollout(
+pub(super) fn rollout_status(
     deployment: &Deployment,
     all: &[&ReplicaSet],
     new: Option<&ReplicaSet>,
     now: Timestamp,
 ) -> DeploymentStatus {
     let old = deployment.status.clone().unwrap_or_default();
-    let mut status = counted(deployment, all, new, now);
-    let n = |count: Option<i32>| count.unwrap_or(0);
+    let mut status = base_status(deployment, all, new, now);
+    let or_zero = |count: Option<i32>| count.unwrap_or(0);
     let current = find(&old, PROGRESSING).cloned();
     let reason = current.as_ref().and_then(|c| c.reason.as_deref());
-    let done = n(status.replicas) == n(status.updated_replicas) && reason == Some(NEW_SET_AVAILABLE);
+    let done = or_zero(status.replicas) == or_zero(status.updated_replicas) && reason == Some(NEW_SET_AVAILABLE);
     let name = new.and_then(|s| s.metadata.name.clone());
-    let of = match &name {
+    let subject = match &name {
         Some(name) => format!("ReplicaSet {name:?}"),
         None => format!("Deployment {:?}", deployment.metadata.name.as_deref().unwrap_or_default()),
     };
-    match deadline(deployment) {
+    match progress_deadline(deployment) {
         None => remove(&mut status, PROGRESSING),
         Some(_) if done => {}
         Some(seconds) => {
-            if complete(deployment, &status) {
-                let text = format!("{of} has successfully progressed.");
-                set(&mut status, condition(PROGRESSING, "True", NEW_SET_AVAILABLE, text, now));
-            } else if progressed(&old, &status) {
+            if is_complete(deployment, &status) {
+                let message = format!("{subject} has successfully progressed.");
+                set(&mut status, condition(PROGRESSING, "True", NEW_SET_AVAILABLE, message, now));
+            } else if has_progressed(&old, &status) {
                 let mut next =
-                    condition(PROGRESSING, "True", "ReplicaSetUpdated", format!("{of} is progressing."), now);
+                    condition(PROGRESSING, "True", "ReplicaSetUpdated", format!("{subject} is progressing."), now);
                 if let Some(current) = current.filter(|c| c.status.as_deref() == Some("True")) {
                     next.last_transition_time = current.last_transition_time;
                 }
                 // Even with the same reason, since the deadline restarts now.
                 remove(&mut status, PROGRESSING);
                 set(&mut status, next);
-            } else if timed_out(&status, seconds, now) {
-                let text = format!("{of} has timed out progressing.");
-                set(&mut status, condition(PROGRESSING, "False", TIMED_OUT, text, now));
+            } else if has_timed_out(&status, seconds, now) {
+                let message = format!("{subject} has timed out progressing.");
+                set(&mut status, condition(PROGRESSING, "False", TIMED_OUT, message, now));
             }
         }
     }
-    let failing = |set: &ReplicaSet| {
+    let failure_of = |set: &ReplicaSet| {
         let conditions = set.status.as_ref().and_then(|s| s.conditions.as_ref());
         conditions.and_then(|c| c.iter().find(|c| c.type_.as_deref() == Some(REPLICA_FAILURE))).cloned()
     };
-    match new.and_then(failing).or_else(|| all.iter().find_map(|s| failing(s))) {
+    match new.and_then(failure_of).or_else(|| all.iter().find_map(|s| failure_of(s))) {
         Some(failure) => set(
             &mut status,
             DeploymentCondition {
@@ -249,26 +252,26 @@ pub(super) fn of_rollout(
     status
 }
 
-fn timed_out(status: &DeploymentStatus, seconds: i64, now: Timestamp) -> bool {
+fn has_timed_out(status: &DeploymentStatus, seconds: i64, now: Timestamp) -> bool {
     let Some(condition) = find(status, PROGRESSING) else { return false };
     match condition.reason.as_deref() {
         Some(NEW_SET_AVAILABLE) => false,
         Some(TIMED_OUT) => true,
-        _ => due(condition, seconds).is_some_and(|due| due < now),
+        _ => deadline_at(condition, seconds).is_some_and(|due| due < now),
     }
 }
 
-fn due(condition: &DeploymentCondition, seconds: i64) -> Option<Timestamp> {
+fn deadline_at(condition: &DeploymentCondition, seconds: i64) -> Option<Timestamp> {
     condition.last_update_time.as_ref()?.0.checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 
 /// When to check the progress deadline.
 pub(super) fn requeue_after(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
-    let seconds = deadline(deployment)?;
+    let seconds = progress_deadline(deployment)?;
     let condition = find(status, PROGRESSING)?;
-    if complete(deployment, status) || condition.reason.as_deref() == Some(TIMED_OUT) {
+    if is_complete(deployment, status) || condition.reason.as_deref() == Some(TIMED_OUT) {
         return None;
     }
-    let left = due(condition, seconds)?.duration_since(now);
-    Some(Duration::try_from(left).unwrap_or_default() + Duration::from_secs(1))
+    let remaining = deadline_at(condition, seconds)?.duration_since(now);
+    Some(Duration::try_from(remaining).unwrap_or_default() + Duration::from_secs(1))
 }

@@ -1,18 +1,18 @@
-//! Deployments: rollouts over ReplicaSets.
+//! Deployments: rollouts by means of ReplicaSets.
 //!
-//! A reconciliation reads the Deployment, its ReplicaSets and whether old Pods are still running, and plans every step that
-//! is possible now ([`plan`]). The resulting changes trigger the next one.
+//! A reconciliation reads the Deployment, its ReplicaSets and whether old Pods are still running, and plans every step
+//! that is possible now ([`plan`]). The resulting changes trigger the next one.
 
 mod conditions;
 mod plan;
+#[cfg(test)]
+mod random_walk;
 mod rollout;
 mod scale;
 mod sets;
 mod statuses;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod walk;
 
 use std::sync::Arc;
 
@@ -41,12 +41,14 @@ struct Deployments {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (deployments, sets, pods) = (cluster.deployments(), cluster.replica_sets(), cluster.pods());
-    let all = deployments.store();
-    let known_sets = sets.store();
+    let deployment_store = deployments.store();
+    let set_store = sets.store();
     let controller = cluster
         .controller(NAME)
         .watch(&deployments, |deployment| vec![deployment.key()])
-        .watch(&sets, move |set| owner::concerned(set, &all, |deployment| selector::of(&deployment.spec.selector)))
+        .watch(&sets, move |set| {
+            owner::affected_keys(set, &deployment_store, |deployment| selector::from_typed(&deployment.spec.selector))
+        })
         // Only the Recreate strategy depends on Pods, and only on their termination.
         .watch_changes(&pods, move |change| match change {
             trireme_client::Change::Added(_) => Vec::new(),
@@ -54,7 +56,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
                 Vec::new()
             }
             trireme_client::Change::Updated { new: pod, .. } | trireme_client::Change::Deleted(pod) => {
-                let set = owner::controller_key::<ReplicaSet>(&**pod).and_then(|key| known_sets.get(&key));
+                let set = owner::controller_key::<ReplicaSet>(&**pod).and_then(|key| set_store.get(&key));
                 set.and_then(|set| owner::controller_key::<Deployment>(&*set)).into_iter().collect()
             }
         });
@@ -75,15 +77,19 @@ impl Reconciler for Deployments {
         let Some(deployment) = self.deployments.get(key) else { return Ok(Action::Done) };
         let spec = &deployment.spec;
         if selector::is_empty(&spec.selector) {
-            let text = "This deployment is selecting all pods. A non-empty selector is required.";
-            self.events.event(&*deployment, EventType::Warning, "SelectingAll", text);
+            let message = "This deployment is selecting all pods. A non-empty selector is required.";
+            self.events.event(&*deployment, EventType::Warning, "SelectingAll", message);
             return Ok(Action::Done);
         }
-        let sorted = owner::sort(&*deployment, &selector::of(&spec.selector), candidate_sets(&self.sets, &deployment));
-        let sets = adopt::settle(&self.client, &*deployment, sorted).await?;
-        let running =
+        let classified = owner::classify(
+            &*deployment,
+            &selector::from_typed(&spec.selector),
+            candidate_sets(&self.sets, &deployment),
+        );
+        let sets = adopt::claim(&self.client, &*deployment, classified).await?;
+        let has_running_pods =
             |set: &ReplicaSet| self.pods.by_index(POD_CONTROLLER, set.uid()).iter().any(|p| !pods::is_finished(p));
-        let running = sets.iter().filter(|s| running(s)).map(|s| s.uid().to_owned()).collect();
+        let running = sets.iter().filter(|s| has_running_pods(s)).map(|s| s.uid().to_owned()).collect();
         let observed = Observed { deployment: &deployment, sets: &sets, running, now: self.clock.now_seconds() };
         self.execute(&deployment, plan::plan(&observed)).await
     }
@@ -97,7 +103,7 @@ impl Deployments {
             match write {
                 Write::Create { set, event } => match sets.create(&PostParams::default(), &set).await {
                     Ok(_) => self.record_event(deployment, event),
-                    Err(error) => return self.create_failed(deployment, &set, error).await,
+                    Err(error) => return self.handle_create_error(deployment, &set, error).await,
                 },
                 Write::Update { set, event } => {
                     sets.update(&PostParams::default(), &set).await?;
@@ -112,16 +118,16 @@ impl Deployments {
         if let Some(updated) = plan.status {
             self.client.namespaced::<Deployment>(&namespace).update_status(&PostParams::default(), &updated).await?;
         }
-        Ok(plan.again.map_or(Action::Done, Action::RequeueAfter))
+        Ok(plan.requeue_after.map_or(Action::Done, Action::RequeueAfter))
     }
 
     fn record_event(&self, deployment: &Deployment, event: Option<String>) {
-        if let Some(text) = event {
-            self.events.event(deployment, EventType::Normal, "ScalingReplicaSet", text);
+        if let Some(message) = event {
+            self.events.event(deployment, EventType::Normal, "ScalingReplicaSet", message);
         }
     }
 
-    async fn create_failed(
+    async fn handle_create_error(
         &self,
         deployment: &Deployment,
         set: &ReplicaSet,
@@ -132,7 +138,7 @@ impl Deployments {
         if error.is_already_exists() {
             let found = self.client.namespaced::<ReplicaSet>(&key.namespace).get_opt(&set.key().name).await?;
             if found.is_some_and(|f| {
-                owner::is_controlled_by(&f.metadata, deployment.uid()) && sets::same_template(&f, deployment)
+                owner::is_controlled_by(&f.metadata, deployment.uid()) && sets::has_same_template(&f, deployment)
             }) {
                 // The informer has not seen it yet.
                 return Err(error.into());
@@ -144,13 +150,13 @@ impl Deployments {
             api.update_status(&PostParams::default(), &updated).await?;
             return Err(error.into());
         }
-        if error.is_namespace_terminating() || error.is_claim_lost() || error.is_unanswered() {
+        if error.is_namespace_terminating() || error.is_lease_lost() || error.is_unanswered() {
             return Err(error.into());
         }
-        let text = format!("Failed to create new replica set {:?}: {error}", set.key().name);
-        self.events.event(deployment, EventType::Warning, "ReplicaSetCreateError", text.clone());
+        let message = format!("Failed to create new replica set {:?}: {error}", set.key().name);
+        self.events.event(deployment, EventType::Warning, "ReplicaSetCreateError", message.clone());
         let mut updated = deployment.clone();
-        if conditions::create_failed(&mut updated, &text, self.clock.now_seconds()) {
+        if conditions::record_create_failure(&mut updated, &message, self.clock.now_seconds()) {
             api.update_status(&PostParams::default(), &updated).await?;
         }
         Err(error.into())

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, ReplicaSet};
 use trireme_client::Object;
 
-use super::scale::{is_rolling, max_surge, new_size, proportional, wanted};
+use super::scale::{desired, is_rolling, max_surge, new_size, proportional};
 use super::sets::{self, size};
 use super::{conditions, rollout};
 
@@ -39,59 +39,59 @@ pub(super) struct Plan {
     /// The Deployment with its new status (and revision annotation), if that changes.
     pub(super) status: Option<Box<Deployment>>,
     /// When to reconcile again without a change.
-    pub(super) again: Option<Duration>,
+    pub(super) requeue_after: Option<Duration>,
 }
 
-/// The sets during planning.
-pub(super) struct Round<'a> {
+/// The state of the Deployment and its sets while a plan is built.
+pub(super) struct Planner<'a> {
     pub(super) observed: &'a Observed<'a>,
     pub(super) deployment: Deployment,
-    pub(super) sets: Vec<Working>,
+    pub(super) sets: Vec<WorkingSet>,
     /// The index of the current template's set.
     pub(super) new: Option<usize>,
 }
 
-/// A set with the change that is planned.
-pub(super) struct Working {
-    before: Option<Arc<ReplicaSet>>,
-    pub(super) now: ReplicaSet,
+/// A ReplicaSet and its planned change.
+pub(super) struct WorkingSet {
+    original: Option<Arc<ReplicaSet>>,
+    pub(super) desired: ReplicaSet,
     event: Option<String>,
     delete: bool,
 }
 
 /// Plans a reconciliation.
 pub(super) fn plan(observed: &Observed<'_>) -> Plan {
-    let mut round = Round::new(observed);
-    if round.deployment.is_deleting() {
-        round.find_new(false);
-        let status = round.counted();
-        return round.finish(status);
+    let mut planner = Planner::new(observed);
+    if planner.deployment.is_deleting() {
+        planner.find_new(false);
+        let status = planner.base_status();
+        return planner.finish(status);
     }
-    conditions::record_pause(&mut round.deployment, observed.now);
-    let paused = round.deployment.spec.paused.unwrap_or(false);
-    round.find_new(false);
-    let status = if paused || round.was_scaled() {
-        round.scale();
+    conditions::record_pause(&mut planner.deployment, observed.now);
+    let paused = planner.deployment.spec.paused.unwrap_or(false);
+    planner.find_new(false);
+    let status = if paused || planner.was_scaled() {
+        planner.scale();
         if paused {
-            round.clean_up();
+            planner.clean_up();
         }
-        round.counted()
-    } else if is_rolling(&round.deployment) {
-        rollout::rolling(&mut round)
+        planner.base_status()
+    } else if is_rolling(&planner.deployment) {
+        rollout::rolling(&mut planner)
     } else {
-        rollout::recreate(&mut round)
+        rollout::recreate(&mut planner)
     };
-    round.finish(status)
+    planner.finish(status)
 }
 
-impl<'a> Round<'a> {
+impl<'a> Planner<'a> {
     fn new(observed: &'a Observed<'a>) -> Self {
-        let mut sets: Vec<Working> = observed
+        let mut sets: Vec<WorkingSet> = observed
             .sets
             .iter()
-            .map(|set| Working { before: Some(set.clone()), now: (**set).clone(), event: None, delete: false })
+            .map(|set| WorkingSet { original: Some(set.clone()), desired: (**set).clone(), event: None, delete: false })
             .collect();
-        sets.sort_by(|a, b| sets::by_age(&a.now, &b.now));
+        sets.sort_by(|a, b| sets::by_age(&a.desired, &b.desired));
         Self { observed, deployment: observed.deployment.clone(), sets, new: None }
     }
 
@@ -101,13 +101,13 @@ impl<'a> Round<'a> {
 
     /// Finds the current template's set and updates its annotations. If it is missing and `create` is set, builds it.
     pub(super) fn find_new(&mut self, create: bool) {
-        let new = self.sets.iter().position(|s| sets::same_template(&s.now, &self.deployment));
-        let oldest = self.sets.iter().enumerate().filter(|(at, _)| Some(*at) != new).map(|(_, s)| &s.now);
-        let revision = oldest.filter_map(sets::revision).max().unwrap_or(0) + 1;
+        let new = self.sets.iter().position(|s| sets::has_same_template(&s.desired, &self.deployment));
+        let old_sets = self.sets.iter().enumerate().filter(|(at, _)| Some(*at) != new).map(|(_, s)| &s.desired);
+        let revision = old_sets.filter_map(sets::revision).max().unwrap_or(0) + 1;
         let (now, min_ready) = (self.now(), self.deployment.spec.min_ready_seconds);
         match new {
             Some(at) => {
-                let set = &mut self.sets[at].now;
+                let set = &mut self.sets[at].desired;
                 sets::annotate(set, &self.deployment, revision);
                 if set.spec.min_ready_seconds.unwrap_or(0) != min_ready.unwrap_or(0) {
                     set.spec.min_ready_seconds = min_ready;
@@ -119,19 +119,19 @@ impl<'a> Round<'a> {
                 self.new = Some(at);
             }
             None if create => {
-                let mut set = sets::make(&self.deployment, revision);
-                let replicas = new_size(&self.deployment, 0, self.present());
+                let mut set = sets::build(&self.deployment, revision);
+                let replicas = new_size(&self.deployment, 0, self.max_existing_pods());
                 set.spec.replicas = Some(replicas);
                 sets::record_size(
                     &mut set,
-                    wanted(&self.deployment),
-                    wanted(&self.deployment) + max_surge(&self.deployment),
+                    desired(&self.deployment),
+                    desired(&self.deployment) + max_surge(&self.deployment),
                 );
                 let name = set.metadata.name.clone().unwrap_or_default();
                 let event = (replicas > 0).then(|| format!("Scaled up replica set {name} from 0 to {replicas}"));
                 self.set_revision(Some(revision.to_string()));
                 conditions::record_created(&mut self.deployment, &name, now);
-                self.sets.push(Working { before: None, now: set, event, delete: false });
+                self.sets.push(WorkingSet { original: None, desired: set, event, delete: false });
                 self.new = Some(self.sets.len() - 1);
             }
             None => self.new = None,
@@ -145,7 +145,7 @@ impl<'a> Round<'a> {
     }
 
     pub(super) fn new_set(&self) -> Option<&ReplicaSet> {
-        self.new.map(|at| &self.sets[at].now)
+        self.new.map(|at| &self.sets[at].desired)
     }
 
     /// Indexes of the other sets, oldest first.
@@ -155,35 +155,35 @@ impl<'a> Round<'a> {
 
     /// The indexes of the other sets that have replicas, oldest first.
     pub(super) fn active_old(&self) -> Vec<usize> {
-        self.old().into_iter().filter(|at| size(&self.sets[*at].now) > 0).collect()
+        self.old().into_iter().filter(|at| size(&self.sets[*at].desired) > 0).collect()
     }
 
     /// The desired replicas of all sets.
     pub(super) fn total(&self) -> i32 {
-        self.sets.iter().map(|s| size(&s.now)).sum()
+        self.sets.iter().map(|s| size(&s.desired)).sum()
     }
 
     pub(super) fn all(&self) -> Vec<&ReplicaSet> {
-        self.sets.iter().map(|s| &s.now).collect()
+        self.sets.iter().map(|s| &s.desired).collect()
     }
 
     /// Sets a set's replicas. Returns whether they changed.
     pub(super) fn resize(&mut self, at: usize, replicas: i32, always_annotate: bool) -> bool {
-        let before = size(&self.sets[at].now);
-        if before == replicas && !always_annotate {
+        let current = size(&self.sets[at].desired);
+        if current == replicas && !always_annotate {
             return false;
         }
         let (desired, max_replicas) =
-            (wanted(&self.deployment), wanted(&self.deployment) + max_surge(&self.deployment));
+            (desired(&self.deployment), desired(&self.deployment) + max_surge(&self.deployment));
         let working = &mut self.sets[at];
-        sets::record_size(&mut working.now, desired, max_replicas);
-        if before == replicas {
+        sets::record_size(&mut working.desired, desired, max_replicas);
+        if current == replicas {
             return false;
         }
-        working.now.spec.replicas = Some(replicas);
+        working.desired.spec.replicas = Some(replicas);
         // Two steps in one reconciliation yield one event.
-        let from = working.before.as_ref().map_or(0, |b| size(b));
-        let name = working.now.metadata.name.as_deref().unwrap_or_default();
+        let from = working.original.as_ref().map_or(0, |b| size(b));
+        let name = working.desired.metadata.name.as_deref().unwrap_or_default();
         let direction = if from < replicas { "up" } else { "down" };
         working.event =
             (from != replicas).then(|| format!("Scaled {direction} replica set {name} from {from} to {replicas}"));
@@ -192,85 +192,85 @@ impl<'a> Round<'a> {
 
     /// Whether the Deployment has been scaled since its sets' annotations were written.
     fn was_scaled(&self) -> bool {
-        let wanted = wanted(&self.deployment);
-        let active = self.sets.iter().map(|s| &s.now).filter(|s| size(s) > 0);
-        active.filter_map(|s| sets::remembered(s, sets::DESIRED)).any(|desired| desired != wanted)
+        let replicas = desired(&self.deployment);
+        let active = self.sets.iter().map(|s| &s.desired).filter(|s| size(s) > 0);
+        active.filter_map(|s| sets::annotated_count(s, sets::DESIRED_REPLICAS)).any(|desired| desired != replicas)
     }
 
     /// Scales without rolling out: the only active set, or all of them proportionally.
     fn scale(&mut self) {
-        let wanted = wanted(&self.deployment);
-        let active: Vec<usize> = (0..self.sets.len()).filter(|at| size(&self.sets[*at].now) > 0).collect();
+        let desired = desired(&self.deployment);
+        let active: Vec<usize> = (0..self.sets.len()).filter(|at| size(&self.sets[*at].desired) > 0).collect();
         let only = match active.as_slice() {
             [] => self.new.or_else(|| self.old().last().copied()),
             [only] => Some(*only),
             _ => None,
         };
         if let Some(at) = only {
-            self.resize(at, wanted, true);
+            self.resize(at, desired, true);
         } else if self.is_saturated() {
             for at in self.active_old() {
                 self.resize(at, 0, false);
             }
         } else if is_rolling(&self.deployment) {
-            let sets: Vec<&ReplicaSet> = active.iter().map(|at| &self.sets[*at].now).collect();
+            let sets: Vec<&ReplicaSet> = active.iter().map(|at| &self.sets[*at].desired).collect();
             for (at, replicas) in active.iter().zip(proportional(&self.deployment, &sets)) {
                 self.resize(*at, replicas, true);
             }
         } else {
             // The strategy continues in the next reconciliation, once their annotations are current.
             for at in active {
-                self.resize(at, size(&self.sets[at].now), true);
+                self.resize(at, size(&self.sets[at].desired), true);
             }
         }
     }
 
     fn is_saturated(&self) -> bool {
-        let wanted = wanted(&self.deployment);
+        let desired = desired(&self.deployment);
         self.new.is_some_and(|at| {
-            let set = &self.sets[at].now;
-            size(set) == wanted
-                && sets::remembered(set, sets::DESIRED) == Some(wanted)
-                && self.serving(at).min == wanted
+            let set = &self.sets[at].desired;
+            size(set) == desired
+                && sets::annotated_count(set, sets::DESIRED_REPLICAS) == Some(desired)
+                && self.available_range(at).min == desired
         })
     }
 
     /// Deletes the oldest empty sets beyond the history limit.
     pub(super) fn clean_up(&mut self) {
         let Some(limit) = self.deployment.spec.revision_history_limit.filter(|l| *l != i32::MAX) else { return };
-        let mut old: Vec<usize> = self.old().into_iter().filter(|at| !self.sets[*at].now.is_deleting()).collect();
+        let mut old: Vec<usize> = self.old().into_iter().filter(|at| !self.sets[*at].desired.is_deleting()).collect();
         let surplus = old.len().saturating_sub(usize::try_from(limit).unwrap_or(0));
-        let revision = |at: &usize| sets::revision(&self.sets[*at].now).unwrap_or(0);
+        let revision = |at: &usize| sets::revision(&self.sets[*at].desired).unwrap_or(0);
         old.sort_by_key(revision);
         for at in old.into_iter().take(surplus) {
-            let set = &self.sets[at].now;
+            let set = &self.sets[at].desired;
             let status = set.status.clone().unwrap_or_default();
-            let busy = status.replicas != 0
+            let is_in_use = status.replicas != 0
                 || size(set) != 0
                 || set.metadata.generation.unwrap_or(0) > status.observed_generation.unwrap_or(0);
-            self.sets[at].delete = !busy;
+            self.sets[at].delete = !is_in_use;
         }
     }
 
-    fn counted(&self) -> DeploymentStatus {
-        conditions::counted(&self.deployment, &self.all(), self.new_set(), self.now())
+    fn base_status(&self) -> DeploymentStatus {
+        conditions::base_status(&self.deployment, &self.all(), self.new_set(), self.now())
     }
 
     fn finish(mut self, status: DeploymentStatus) -> Plan {
-        let original = self.observed.deployment;
+        let deployment = self.observed.deployment;
         let revision = |d: &Deployment| d.metadata.annotations.as_ref().and_then(|a| a.get(sets::REVISION).cloned());
-        let changed = original.status.as_ref().is_none_or(|old| comparable(old) != comparable(&status))
-            || revision(original) != revision(&self.deployment);
-        let again = conditions::requeue_after(&self.deployment, &status, self.now());
+        let changed = deployment.status.as_ref().is_none_or(|old| comparable(old) != comparable(&status))
+            || revision(deployment) != revision(&self.deployment);
+        let requeue_after = conditions::requeue_after(&self.deployment, &status, self.now());
         let mut writes = Vec::new();
         for working in self.sets {
-            let set = Box::new(working.now);
+            let set = Box::new(working.desired);
             // Scale up first, so that nothing has been scaled down if a quota rejects that.
-            match working.before {
+            match working.original {
                 Some(_) if working.delete => writes.push((3, Write::Delete(set))),
                 None => writes.push((0, Write::Create { set, event: working.event })),
-                Some(before) if *before != *set => {
-                    let rank = if size(&before) < size(&set) { 1 } else { 2 };
+                Some(original) if *original != *set => {
+                    let rank = if size(&original) < size(&set) { 1 } else { 2 };
                     writes.push((rank, Write::Update { set, event: working.event }));
                 }
                 Some(_) => {}
@@ -279,11 +279,15 @@ impl<'a> Round<'a> {
         writes.sort_by_key(|(rank, _)| *rank);
         let writes = writes.into_iter().map(|(_, write)| write).collect();
         self.deployment.status = Some(status);
-        Plan { writes, status: changed.then(|| Box::new(self.deployment)), again: again.filter(|_| !paused(original)) }
+        Plan {
+            writes,
+            status: changed.then(|| Box::new(self.deployment)),
+            requeue_after: requeue_after.filter(|_| !is_paused(deployment)),
+        }
     }
 }
 
-fn paused(deployment: &Deployment) -> bool {
+fn is_paused(deployment: &Deployment) -> bool {
     deployment.spec.paused.unwrap_or(false)
 }
 

@@ -3,112 +3,113 @@
 use k8s_openapi::api::apps::v1::DeploymentStatus;
 use trireme_client::Object;
 
-use super::conditions::{self, complete};
-use super::plan::Round;
-use super::scale::{max_unavailable, new_size, wanted};
+use super::conditions::{self, is_complete};
+use super::plan::Planner;
+use super::scale::{desired, max_unavailable, new_size};
 use super::sets::size;
 
 /// RollingUpdate: the new set grows as far as the surge allows, the old ones shrink as far as availability allows.
-pub(super) fn rolling(round: &mut Round<'_>) -> DeploymentStatus {
-    round.find_new(true);
-    if !grow(round) && !shrink(round) {
-        clean_up_if_complete(round);
+pub(super) fn rolling(planner: &mut Planner<'_>) -> DeploymentStatus {
+    planner.find_new(true);
+    if !scale_up_new(planner) && !scale_down_old(planner) {
+        clean_up_if_complete(planner);
     }
-    status(round)
+    status(planner)
 }
 
 /// Recreate: the old Pods terminate before the new ones are created.
-pub(super) fn recreate(round: &mut Round<'_>) -> DeploymentStatus {
+pub(super) fn recreate(planner: &mut Planner<'_>) -> DeploymentStatus {
     let mut scaled = false;
-    for at in round.active_old() {
-        scaled |= round.resize(at, 0, false);
+    for at in planner.active_old() {
+        scaled |= planner.resize(at, 0, false);
     }
-    if scaled || old_pods_run(round) {
-        return status(round);
+    if scaled || has_old_pods(planner) {
+        return status(planner);
     }
-    round.find_new(true);
-    if let Some(at) = round.new {
-        let wanted = wanted(&round.deployment);
-        round.resize(at, wanted, false);
+    planner.find_new(true);
+    if let Some(at) = planner.new {
+        let desired = desired(&planner.deployment);
+        planner.resize(at, desired, false);
     }
-    clean_up_if_complete(round);
-    status(round)
+    clean_up_if_complete(planner);
+    status(planner)
 }
 
-fn status(round: &Round<'_>) -> DeploymentStatus {
-    conditions::of_rollout(&round.deployment, &round.all(), round.new_set(), round.now())
+fn status(planner: &Planner<'_>) -> DeploymentStatus {
+    conditions::rollout_status(&planner.deployment, &planner.all(), planner.new_set(), planner.now())
 }
 
-fn clean_up_if_complete(round: &mut Round<'_>) {
-    let before = round.observed.deployment.status.clone().unwrap_or_default();
-    if complete(&round.deployment, &before) {
-        round.clean_up();
+fn clean_up_if_complete(planner: &mut Planner<'_>) {
+    let before = planner.observed.deployment.status.clone().unwrap_or_default();
+    if is_complete(&planner.deployment, &before) {
+        planner.clean_up();
     }
 }
 
-fn grow(round: &mut Round<'_>) -> bool {
-    let Some(at) = round.new else { return false };
-    let (current, wanted) = (size(&round.sets[at].now), wanted(&round.deployment));
-    if current == wanted {
+fn scale_up_new(planner: &mut Planner<'_>) -> bool {
+    let Some(at) = planner.new else { return false };
+    let (current, desired) = (size(&planner.sets[at].desired), desired(&planner.deployment));
+    if current == desired {
         return false;
     }
-    let target = if current > wanted { wanted } else { new_size(&round.deployment, current, round.present()) };
-    round.resize(at, target, false)
+    let target =
+        if current > desired { desired } else { new_size(&planner.deployment, current, planner.max_existing_pods()) };
+    planner.resize(at, target, false)
 }
 
-fn shrink(round: &mut Round<'_>) -> bool {
-    let old = round.active_old();
-    let Some(new) = round.new else { return false };
+fn scale_down_old(planner: &mut Planner<'_>) -> bool {
+    let old = planner.active_old();
+    let Some(new) = planner.new else { return false };
     if old.is_empty() {
         return false;
     }
-    let min_available = wanted(&round.deployment) - max_unavailable(&round.deployment);
+    let min_available = desired(&planner.deployment) - max_unavailable(&planner.deployment);
     // The new set's unavailable Pods do not count towards availability.
-    let new_unavailable = size(&round.sets[new].now) - round.serving(new).min;
-    let max_scale_down = round.total() - min_available - new_unavailable;
+    let new_unavailable = size(&planner.sets[new].desired) - planner.available_range(new).min;
+    let max_scale_down = planner.total() - min_available - new_unavailable;
     if max_scale_down <= 0 {
         return false;
     }
-    let unhealthy = drop_unhealthy(round, &old, max_scale_down);
-    let healthy = drop_healthy(round, &old, min_available);
+    let unhealthy = scale_down_unhealthy(planner, &old, max_scale_down);
+    let healthy = scale_down_healthy(planner, &old, min_available);
     unhealthy + healthy > 0
 }
 
-/// Unavailable old Pods go first, which costs no availability.
-fn drop_unhealthy(round: &mut Round<'_>, old: &[usize], max_scale_down: i32) -> i32 {
-    let mut dropped = 0;
+/// Scales down unavailable old Pods first, since that does not reduce availability.
+fn scale_down_unhealthy(planner: &mut Planner<'_>, old: &[usize], max_scale_down: i32) -> i32 {
+    let mut scaled_down = 0;
     for at in old {
-        let (current, serving) = (size(&round.sets[*at].now), round.serving(*at).max);
-        if dropped >= max_scale_down || current == 0 || current == serving {
+        let (current, available) = (size(&planner.sets[*at].desired), planner.available_range(*at).max);
+        if scaled_down >= max_scale_down || current == 0 || current == available {
             continue;
         }
-        let down = (max_scale_down - dropped).min(current - serving);
-        round.resize(*at, current - down, false);
-        dropped += down;
+        let step = (max_scale_down - scaled_down).min(current - available);
+        planner.resize(*at, current - step, false);
+        scaled_down += step;
     }
-    dropped
+    scaled_down
 }
 
-/// Then the available ones above the minimum.
-fn drop_healthy(round: &mut Round<'_>, old: &[usize], min_available: i32) -> i32 {
-    let serving: i32 = old.iter().chain(round.new.iter()).map(|at| round.serving(*at).min).sum();
-    let max_scale_down = serving - min_available;
-    let mut dropped = 0;
+/// Scales down the available old Pods that exceed the minimum.
+fn scale_down_healthy(planner: &mut Planner<'_>, old: &[usize], min_available: i32) -> i32 {
+    let available: i32 = old.iter().chain(planner.new.iter()).map(|at| planner.available_range(*at).min).sum();
+    let max_scale_down = available - min_available;
+    let mut scaled_down = 0;
     for at in old {
-        let current = size(&round.sets[*at].now);
-        if dropped >= max_scale_down || current == 0 {
+        let current = size(&planner.sets[*at].desired);
+        if scaled_down >= max_scale_down || current == 0 {
             continue;
         }
-        let down = current.min(max_scale_down - dropped);
-        round.resize(*at, current - down, false);
-        dropped += down;
+        let step = current.min(max_scale_down - scaled_down);
+        planner.resize(*at, current - step, false);
+        scaled_down += step;
     }
-    dropped
+    scaled_down
 }
 
-fn old_pods_run(round: &Round<'_>) -> bool {
-    round.old().into_iter().any(|at| {
-        let set = &round.sets[at].now;
-        set.status.as_ref().is_some_and(|s| s.replicas > 0) || round.observed.running.contains(set.uid())
+fn has_old_pods(planner: &Planner<'_>) -> bool {
+    planner.old().into_iter().any(|at| {
+        let set = &planner.sets[at].desired;
+        set.status.as_ref().is_some_and(|s| s.replicas > 0) || planner.observed.running.contains(set.uid())
     })
 }

@@ -6,11 +6,11 @@ use super::sets::{self, size};
 use crate::common::amounts::scaled;
 
 /// The desired replicas.
-pub(super) fn wanted(deployment: &Deployment) -> i32 {
+pub(super) fn desired(deployment: &Deployment) -> i32 {
     deployment.spec.replicas.unwrap_or(1)
 }
 
-/// The strategy; RollingUpdate is the default.
+/// Whether the strategy is RollingUpdate, which is the default.
 pub(super) fn is_rolling(deployment: &Deployment) -> bool {
     let strategy = deployment.spec.strategy.as_ref().and_then(|s| s.type_.as_deref());
     strategy.is_none_or(|s| s == "RollingUpdate")
@@ -19,7 +19,7 @@ pub(super) fn is_rolling(deployment: &Deployment) -> bool {
 /// `maxSurge`, rounded up, and `maxUnavailable`, rounded down. If both are zero, one Pod may be unavailable.
 fn surge_and_unavailable(deployment: &Deployment) -> (i32, i32) {
     let rolling = deployment.spec.strategy.as_ref().and_then(|s| s.rolling_update.as_ref());
-    let total = wanted(deployment);
+    let total = desired(deployment);
     let surge = scaled(rolling.and_then(|r| r.max_surge.as_ref()), total, true);
     let unavailable = scaled(rolling.and_then(|r| r.max_unavailable.as_ref()), total, false);
     if surge == 0 && unavailable == 0 { (0, 1) } else { (surge, unavailable) }
@@ -30,25 +30,25 @@ pub(super) fn max_surge(deployment: &Deployment) -> i32 {
     if is_rolling(deployment) { surge_and_unavailable(deployment).0 } else { 0 }
 }
 
-/// How many of the wanted pods may be unavailable.
+/// How many of the desired Pods may be unavailable.
 pub(super) fn max_unavailable(deployment: &Deployment) -> i32 {
-    let wanted = wanted(deployment);
-    if !is_rolling(deployment) || wanted == 0 { 0 } else { surge_and_unavailable(deployment).1.min(wanted) }
+    let desired = desired(deployment);
+    if !is_rolling(deployment) || desired == 0 { 0 } else { surge_and_unavailable(deployment).1.min(desired) }
 }
 
 /// The new set's allowed size, when all sets together have `total` Pods.
 pub(super) fn new_size(deployment: &Deployment, current: i32, total: i32) -> i32 {
     if !is_rolling(deployment) {
-        return wanted(deployment);
+        return desired(deployment);
     }
-    let room = wanted(deployment) + max_surge(deployment) - total;
-    if room <= 0 { current } else { current + room.min(wanted(deployment) - current) }
+    let headroom = desired(deployment) + max_surge(deployment) - total;
+    if headroom <= 0 { current } else { current + headroom.min(desired(deployment) - current) }
 }
 
 /// The sizes of the `active` sets, in their order, after the Deployment was scaled during a rollout. Each keeps its
 /// proportion.
 pub(super) fn proportional(deployment: &Deployment, active: &[&ReplicaSet]) -> Vec<i32> {
-    let max_replicas = if wanted(deployment) > 0 { wanted(deployment) + max_surge(deployment) } else { 0 };
+    let max_replicas = if desired(deployment) > 0 { desired(deployment) + max_surge(deployment) } else { 0 };
     let to_add = max_replicas - active.iter().map(|s| size(s)).sum::<i32>();
     let mut order: Vec<usize> = (0..active.len()).collect();
     // The largest first. Ties go to the newest when scaling up, and to the oldest when scaling down.
@@ -63,9 +63,9 @@ pub(super) fn proportional(deployment: &Deployment, active: &[&ReplicaSet]) -> V
     }
     let mut added = 0;
     for at in &order {
-        let part = proportion(deployment, active[*at], to_add, added);
-        sizes[*at] += part;
-        added += part;
+        let delta = proportion(deployment, active[*at], to_add, added);
+        sizes[*at] += delta;
+        added += delta;
     }
     if let Some(first) = order.first() {
         sizes[*first] = (sizes[*first] + to_add - added).max(0);
@@ -77,24 +77,24 @@ fn proportion(deployment: &Deployment, set: &ReplicaSet, to_add: i32, added: i32
     if size(set) == 0 || to_add == added {
         return 0;
     }
-    let part = fraction(deployment, set);
+    let delta = fraction(deployment, set);
     let allowed = to_add - added;
-    if to_add > 0 { part.min(allowed) } else { part.max(allowed) }
+    if to_add > 0 { delta.min(allowed) } else { delta.max(allowed) }
 }
 
 fn fraction(deployment: &Deployment, set: &ReplicaSet) -> i32 {
-    if wanted(deployment) == 0 {
+    if desired(deployment) == 0 {
         return -size(set);
     }
-    let max_replicas = wanted(deployment) + max_surge(deployment);
-    let before = sets::remembered(set, sets::MAX).filter(|n| *n > 0);
+    let max_replicas = desired(deployment) + max_surge(deployment);
+    let before = sets::annotated_count(set, sets::MAX_REPLICAS).filter(|n| *n > 0);
     let before = before.or_else(|| deployment.status.as_ref().and_then(|s| s.replicas)).unwrap_or(0);
     if before == 0 {
         return 0;
     }
     let exact = f64::from(size(set)) * f64::from(max_replicas) / f64::from(before);
     // Sizes are far below 2^31.
-    #[allow(clippy::cast_possible_truncation, reason = "a size of pods")]
+    #[allow(clippy::cast_possible_truncation, reason = "a Pod count")]
     let rounded = exact.round() as i32;
     rounded - size(set)
 }

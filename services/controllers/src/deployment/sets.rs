@@ -10,18 +10,18 @@ use serde_json::Value;
 
 use crate::common::{hash, owner};
 
-pub(super) const HASH: &str = "pod-template-hash";
+pub(super) const HASH_LABEL: &str = "pod-template-hash";
 pub(super) const REVISION: &str = "deployment.kubernetes.io/revision";
 const HISTORY: &str = "deployment.kubernetes.io/revision-history";
-pub(super) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
-pub(super) const MAX: &str = "deployment.kubernetes.io/max-replicas";
+pub(super) const DESIRED_REPLICAS: &str = "deployment.kubernetes.io/desired-replicas";
+pub(super) const MAX_REPLICAS: &str = "deployment.kubernetes.io/max-replicas";
 /// The Deployment's annotations that are not copied to its sets.
 const NOT_COPIED: [&str; 6] = [
     "kubectl.kubernetes.io/last-applied-configuration",
     REVISION,
     HISTORY,
-    DESIRED,
-    MAX,
+    DESIRED_REPLICAS,
+    MAX_REPLICAS,
     "deprecated.deployment.rollback.to",
 ];
 const MAX_HISTORY_LENGTH: usize = 2000;
@@ -32,26 +32,26 @@ pub(super) fn size(set: &ReplicaSet) -> i32 {
     set.spec.replicas.unwrap_or(1)
 }
 
-pub(super) fn created(set: &ReplicaSet) -> Timestamp {
+pub(super) fn creation_time(set: &ReplicaSet) -> Timestamp {
     set.metadata.creation_timestamp.as_ref().map_or(Timestamp::MAX, |t| t.0)
 }
 
 /// The order by age, oldest first.
 pub(super) fn by_age(a: &ReplicaSet, b: &ReplicaSet) -> std::cmp::Ordering {
-    created(a).cmp(&created(b)).then_with(|| a.metadata.name.cmp(&b.metadata.name))
+    creation_time(a).cmp(&creation_time(b)).then_with(|| a.metadata.name.cmp(&b.metadata.name))
 }
 
 /// A template normalized for comparison: without the hash and empty fields.
 fn comparable(template: &PodTemplateSpec) -> Value {
     let mut template = template.clone();
     if let Some(labels) = template.metadata.as_mut().and_then(|m| m.labels.as_mut()) {
-        labels.remove(HASH);
+        labels.remove(HASH_LABEL);
     }
     hash::without_empty(serde_json::to_value(&template).unwrap_or_default())
 }
 
 /// Whether the set has the Deployment's current template.
-pub(super) fn same_template(set: &ReplicaSet, deployment: &Deployment) -> bool {
+pub(super) fn has_same_template(set: &ReplicaSet, deployment: &Deployment) -> bool {
     let template = set.spec.template.clone().unwrap_or_default();
     comparable(&template) == comparable(&deployment.spec.template)
 }
@@ -69,18 +69,19 @@ pub(super) fn revision(set: &ReplicaSet) -> Option<i64> {
 }
 
 /// A count from one of the set's annotations.
-pub(super) fn remembered(set: &ReplicaSet, name: &str) -> Option<i32> {
+pub(super) fn annotated_count(set: &ReplicaSet, name: &str) -> Option<i32> {
     annotation(&set.metadata, name)?.parse().ok().filter(|n| *n >= 0)
 }
 
 /// Records the Deployment's replicas in annotations, for the next proportional scaling.
 pub(super) fn record_size(set: &mut ReplicaSet, desired: i32, max_replicas: i32) {
     let annotations = set.metadata.annotations.get_or_insert_default();
-    annotations.insert(DESIRED.to_owned(), desired.to_string());
-    annotations.insert(MAX.to_owned(), max_replicas.to_string());
+    annotations.insert(DESIRED_REPLICAS.to_owned(), desired.to_string());
+    annotations.insert(MAX_REPLICAS.to_owned(), max_replicas.to_string());
 }
 
-/// Gives the new set the Deployment's annotations and its revision, and keeps those it had as history.
+/// Copies the Deployment's annotations to the new set and sets its revision. The previous revision is added to the
+/// history annotation.
 pub(super) fn annotate(set: &mut ReplicaSet, deployment: &Deployment, new_revision: i64) {
     let annotations = set.metadata.annotations.get_or_insert_default();
     for (name, value) in deployment.metadata.annotations.iter().flatten() {
@@ -118,16 +119,16 @@ fn record_revision(annotations: &mut BTreeMap<String, String>, old: &str) {
 }
 
 /// Builds the ReplicaSet of the Deployment's current template, with zero replicas.
-pub(super) fn make(deployment: &Deployment, new_revision: i64) -> ReplicaSet {
+pub(super) fn build(deployment: &Deployment, new_revision: i64) -> ReplicaSet {
     let spec = &deployment.spec;
     let collisions = deployment.status.as_ref().and_then(|s| s.collision_count);
-    let hash = hash::short(&comparable(&spec.template), collisions);
+    let hash = hash::template_hash(&comparable(&spec.template), collisions);
     let mut template = spec.template.clone();
     let labels = template.metadata.get_or_insert_default().labels.get_or_insert_default();
-    labels.insert(HASH.to_owned(), hash.clone());
+    labels.insert(HASH_LABEL.to_owned(), hash.clone());
     let labels = labels.clone();
     let mut selector = spec.selector.clone();
-    selector.match_labels.get_or_insert_default().insert(HASH.to_owned(), hash.clone());
+    selector.match_labels.get_or_insert_default().insert(HASH_LABEL.to_owned(), hash.clone());
     let name = deployment.metadata.name.clone().unwrap_or_default();
     let max_length = MAX_NAME_LENGTH - 1 - hash.len();
     let mut set = ReplicaSet {

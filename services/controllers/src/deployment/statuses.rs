@@ -5,13 +5,13 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 use trireme_client::Object;
 
 use super::conditions::available;
-use super::plan::Round;
-use super::scale::{max_surge, wanted};
+use super::plan::Planner;
+use super::scale::{desired, max_surge};
 use super::sets::size;
 
-/// The available Pods of a set once it has reached its size.
+/// Bounds on a set's available Pods once it has reached its size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Serving {
+pub(super) struct AvailableRange {
     pub(super) min: i32,
     pub(super) max: i32,
 }
@@ -22,18 +22,18 @@ enum StatusFreshness {
     /// It reflects the set's current size.
     Current,
     /// It reflects an earlier size or none, and there may be Pods.
-    Behind,
+    Stale,
     /// It was never written, and there are no Pods. This may be permanent.
     Unwritten,
 }
 
-impl Round<'_> {
+impl Planner<'_> {
     fn freshness(&self, set: &ReplicaSet) -> StatusFreshness {
         let seen = set.status.as_ref().and_then(|status| status.observed_generation).unwrap_or(0);
         if seen == 0 && !self.observed.running.contains(set.uid()) {
             StatusFreshness::Unwritten
         } else if seen < set.metadata.generation.unwrap_or(0) {
-            StatusFreshness::Behind
+            StatusFreshness::Stale
         } else {
             StatusFreshness::Current
         }
@@ -41,14 +41,14 @@ impl Round<'_> {
 
     /// The number of Pods that may exist. A scaled-down set keeps its Pods until its status says otherwise, and they
     /// count against the surge.
-    pub(super) fn present(&self) -> i32 {
-        let max = wanted(&self.deployment) + max_surge(&self.deployment);
-        let pods = |(at, working): (usize, &super::plan::Working)| {
-            let (set, size) = (&working.now, size(&working.now));
+    pub(super) fn max_existing_pods(&self) -> i32 {
+        let max = desired(&self.deployment) + max_surge(&self.deployment);
+        let pods = |(at, working): (usize, &super::plan::WorkingSet)| {
+            let (set, size) = (&working.desired, size(&working.desired));
             match self.freshness(set) {
                 _ if Some(at) == self.new => size,
                 StatusFreshness::Unwritten => size,
-                StatusFreshness::Behind => size.max(max),
+                StatusFreshness::Stale => size.max(max),
                 StatusFreshness::Current => size.max(set.status.as_ref().map_or(0, |status| status.replicas)),
             }
         };
@@ -57,13 +57,13 @@ impl Round<'_> {
 
     /// A set's available Pods, capped at its size. For a set that was scaled since its status, perhaps in both
     /// directions, the number is uncertain.
-    pub(super) fn serving(&self, at: usize) -> Serving {
-        let set = &self.sets[at].now;
-        let counted = available(set).min(size(set));
+    pub(super) fn available_range(&self, at: usize) -> AvailableRange {
+        let set = &self.sets[at].desired;
+        let reported = available(set).min(size(set));
         match self.freshness(set) {
-            StatusFreshness::Current => Serving { min: counted, max: counted },
-            StatusFreshness::Behind => Serving { min: 0, max: size(set) },
-            StatusFreshness::Unwritten => Serving { min: 0, max: 0 },
+            StatusFreshness::Current => AvailableRange { min: reported, max: reported },
+            StatusFreshness::Stale => AvailableRange { min: 0, max: size(set) },
+            StatusFreshness::Unwritten => AvailableRange { min: 0, max: 0 },
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Simulated rollouts: the planner's writes are applied, the Pods follow, and that repeats until nothing changes. The
+//! Simulated rollouts: the planner's writes are applied and the Pods converge, repeatedly, until nothing changes. The
 //! results must match those recorded from Kubernetes.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ struct World {
     deployment: Deployment,
     sets: Vec<Arc<ReplicaSet>>,
     /// Pods of images with this name never become available.
-    broken: &'static str,
+    broken_image: &'static str,
     now: Timestamp,
     events: Vec<String>,
     created: usize,
@@ -46,7 +46,7 @@ impl World {
         Self {
             deployment: serde_json::from_value(object).unwrap(),
             sets: Vec::new(),
-            broken: "none",
+            broken_image: "none",
             now: "2026-01-01T12:00:00Z".parse().unwrap(),
             events: Vec::new(),
             created: 0,
@@ -60,24 +60,24 @@ impl World {
         *self.deployment.metadata.generation.get_or_insert_default() += 1;
     }
 
-    fn image(&mut self, image: &str) {
-        self.change(|d| d.spec.template.spec.as_mut().unwrap().containers[0].image = Some(image.to_owned()));
+    fn set_image(&mut self, set_image: &str) {
+        self.change(|d| d.spec.template.spec.as_mut().unwrap().containers[0].image = Some(set_image.to_owned()));
     }
 
-    fn pass(&mut self, seconds: i64) {
+    fn advance(&mut self, seconds: i64) {
         self.now = self.now.checked_add(SignedDuration::from_secs(seconds)).unwrap();
     }
 
     fn plan(&self) -> Plan {
-        let alive = |s: &&Arc<ReplicaSet>| s.status.as_ref().is_some_and(|s| s.replicas > 0);
-        let running: BTreeSet<String> = self.sets.iter().filter(alive).map(|s| s.uid().to_owned()).collect();
+        let has_pods = |s: &&Arc<ReplicaSet>| s.status.as_ref().is_some_and(|s| s.replicas > 0);
+        let running: BTreeSet<String> = self.sets.iter().filter(has_pods).map(|s| s.uid().to_owned()).collect();
         plan(&Observed { deployment: &self.deployment, sets: &self.sets, running, now: self.now })
     }
 
     /// Reconciles once. Returns false if nothing changed.
-    fn round(&mut self) -> bool {
+    fn reconcile(&mut self) -> bool {
         let plan = self.plan();
-        let busy = !plan.writes.is_empty() || plan.status.is_some();
+        let has_changes = !plan.writes.is_empty() || plan.status.is_some();
         for write in plan.writes {
             self.apply(write);
         }
@@ -85,7 +85,7 @@ impl World {
             self.deployment.status = updated.status;
             self.deployment.metadata.annotations = updated.metadata.annotations;
         }
-        busy
+        has_changes
     }
 
     fn apply(&mut self, write: Write) {
@@ -112,16 +112,17 @@ impl World {
         self.events.extend(event);
     }
 
-    /// The sets' pods follow: as many as wanted, available unless their image is broken.
-    fn pods_follow(&mut self) -> bool {
+    /// Simulates the ReplicaSet controller: each set gets its desired Pods, which are available unless their image is
+    /// broken.
+    fn sync_pods(&mut self) -> bool {
         let mut changed = false;
-        let broken = self.broken;
+        let broken_image = self.broken_image;
         for set in &mut self.sets {
             let image = set.spec.template.as_ref().and_then(|t| t.spec.as_ref()?.containers[0].image.clone());
-            let wanted = size(set);
-            let available = if image.as_deref() == Some(broken) { 0 } else { wanted };
+            let desired = size(set);
+            let available = if image.as_deref() == Some(broken_image) { 0 } else { desired };
             let status = ReplicaSetStatus {
-                replicas: wanted,
+                replicas: desired,
                 ready_replicas: Some(available),
                 available_replicas: Some(available),
                 terminating_replicas: Some(0),
@@ -139,22 +140,22 @@ impl World {
     fn observe(&mut self) {
         self.max_pods = self.max_pods.max(self.sets.iter().map(|s| size(s)).sum());
         // Scaling down takes effect immediately; scaling up does not.
-        let serving =
+        let available =
             |s: &Arc<ReplicaSet>| s.status.as_ref().and_then(|s| s.available_replicas).unwrap_or(0).min(size(s));
-        self.min_available = self.min_available.min(self.sets.iter().map(serving).sum());
+        self.min_available = self.min_available.min(self.sets.iter().map(available).sum());
     }
 
     /// Reconciles until nothing changes.
     fn settle(&mut self) {
         for _ in 0..100 {
-            let busy = self.round();
+            let has_changes = self.reconcile();
             self.observe();
-            if !(self.pods_follow() || busy) {
+            if !(self.sync_pods() || has_changes) {
                 return;
             }
-            self.pass(1);
+            self.advance(1);
         }
-        panic!("it never comes to rest: {:?}", self.events);
+        panic!("the rollout did not converge: {:?}", self.events);
     }
 
     fn sizes(&self) -> Vec<i32> {
@@ -162,8 +163,8 @@ impl World {
     }
 
     fn condition(&self, kind: &str) -> Option<(String, String)> {
-        let all = self.deployment.status.as_ref()?.conditions.as_ref()?;
-        let found = all.iter().find(|c| c.type_.as_deref() == Some(kind))?;
+        let conditions = self.deployment.status.as_ref()?.conditions.as_ref()?;
+        let found = conditions.iter().find(|c| c.type_.as_deref() == Some(kind))?;
         Some((found.status.clone()?, found.reason.clone()?))
     }
 
@@ -176,7 +177,7 @@ impl World {
     }
 }
 
-fn is(status: &str, reason: &str) -> Option<(String, String)> {
+fn cond(status: &str, reason: &str) -> Option<(String, String)> {
     Some((status.to_owned(), reason.to_owned()))
 }
 
@@ -188,14 +189,14 @@ fn a_new_deployment_creates_one_set() {
     assert_eq!(world.events, [format!("Scaled up replica set {} from 0 to 3", world.name(0))]);
     let set = &world.sets[0];
     let annotations = set.metadata.annotations.as_ref().unwrap();
-    assert_eq!(annotations[sets::DESIRED], "3");
-    assert_eq!(annotations[sets::MAX], "4");
+    assert_eq!(annotations[sets::DESIRED_REPLICAS], "3");
+    assert_eq!(annotations[sets::MAX_REPLICAS], "4");
     assert_eq!(annotations[sets::REVISION], "1");
-    let hash = &set.metadata.labels.as_ref().unwrap()[sets::HASH];
+    let hash = &set.metadata.labels.as_ref().unwrap()[sets::HASH_LABEL];
     assert_eq!(world.name(0), format!("web-{hash}"));
-    assert_eq!(&set.spec.selector.match_labels.as_ref().unwrap()[sets::HASH], hash);
-    assert_eq!(world.condition("Available"), is("True", "MinimumReplicasAvailable"));
-    assert_eq!(world.condition("Progressing"), is("True", "NewReplicaSetAvailable"));
+    assert_eq!(&set.spec.selector.match_labels.as_ref().unwrap()[sets::HASH_LABEL], hash);
+    assert_eq!(world.condition("Available"), cond("True", "MinimumReplicasAvailable"));
+    assert_eq!(world.condition("Progressing"), cond("True", "NewReplicaSetAvailable"));
     let status = world.deployment.status.as_ref().unwrap();
     assert_eq!((status.replicas, status.available_replicas, status.terminating_replicas), (Some(3), Some(3), Some(0)));
 }
@@ -205,7 +206,7 @@ fn a_rolling_update_respects_surge_and_unavailability() {
     let mut world = World::new(json!({"replicas": 10}));
     world.settle();
     (world.max_pods, world.min_available) = (0, i32::MAX);
-    world.image("img:2");
+    world.set_image("img:2");
     world.settle();
     assert_eq!(world.sizes(), [0, 10]);
     // 25 % of 10: a surge of 3, and 2 may be unavailable.
@@ -221,7 +222,7 @@ fn recreate_terminates_the_old_pods_first() {
     let mut world = World::new(json!({"strategy": {"type": "Recreate"}}));
     world.settle();
     world.max_pods = 0;
-    world.image("img:2");
+    world.set_image("img:2");
     world.settle();
     assert_eq!(world.sizes(), [0, 3]);
     assert_eq!((world.max_pods, world.min_available), (3, 0));
@@ -233,9 +234,9 @@ fn recreate_terminates_the_old_pods_first() {
 fn a_rollback_reuses_the_old_set_with_a_new_revision() {
     let mut world = World::new(json!({}));
     world.settle();
-    world.image("img:2");
+    world.set_image("img:2");
     world.settle();
-    world.image("img:1");
+    world.set_image("img:1");
     world.settle();
     assert_eq!(world.sizes(), [3, 0]);
     assert_eq!(world.revision(), "3");
@@ -247,22 +248,22 @@ fn a_rollback_reuses_the_old_set_with_a_new_revision() {
 #[test]
 fn a_stuck_update_times_out_and_recovers() {
     let mut world = World::new(json!({"progressDeadlineSeconds": 10}));
-    world.broken = "img:bad";
+    world.broken_image = "img:bad";
     world.settle();
-    world.image("img:bad");
+    world.set_image("img:bad");
     world.settle();
     assert_eq!(world.sizes(), [3, 1]);
-    let again = world.plan().again.unwrap();
-    assert!(again.as_secs() <= 11, "{again:?}");
-    world.pass(12);
+    let delay = world.plan().requeue_after.unwrap();
+    assert!(delay.as_secs() <= 11, "{delay:?}");
+    world.advance(12);
     world.settle();
-    assert_eq!(world.condition("Progressing"), is("False", "ProgressDeadlineExceeded"));
-    assert_eq!(world.condition("Available"), is("True", "MinimumReplicasAvailable"));
-    assert_eq!(world.plan().again, None);
-    world.image("img:2");
+    assert_eq!(world.condition("Progressing"), cond("False", "ProgressDeadlineExceeded"));
+    assert_eq!(world.condition("Available"), cond("True", "MinimumReplicasAvailable"));
+    assert_eq!(world.plan().requeue_after, None);
+    world.set_image("img:2");
     world.settle();
     assert_eq!(world.sizes(), [0, 0, 3]);
-    assert_eq!(world.condition("Progressing"), is("True", "NewReplicaSetAvailable"));
+    assert_eq!(world.condition("Progressing"), cond("True", "NewReplicaSetAvailable"));
 }
 
 #[test]
@@ -271,15 +272,15 @@ fn a_paused_deployment_scales_but_does_not_roll() {
     world.settle();
     world.change(|d| d.spec.paused = Some(true));
     world.settle();
-    assert_eq!(world.condition("Progressing"), is("Unknown", "DeploymentPaused"));
-    world.image("img:2");
+    assert_eq!(world.condition("Progressing"), cond("Unknown", "DeploymentPaused"));
+    world.set_image("img:2");
     world.change(|d| d.spec.replicas = Some(5));
     world.settle();
     assert_eq!(world.sizes(), [5]);
     world.change(|d| d.spec.paused = None);
     world.settle();
     assert_eq!(world.sizes(), [0, 5]);
-    assert_eq!(world.condition("Progressing"), is("True", "NewReplicaSetAvailable"));
+    assert_eq!(world.condition("Progressing"), cond("True", "NewReplicaSetAvailable"));
 }
 
 #[test]
@@ -288,32 +289,32 @@ fn scaling_in_the_middle_of_a_rollout_is_proportional() {
         "replicas": 10,
         "strategy": {"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 3, "maxUnavailable": 2}},
     }));
-    world.broken = "img:bad";
+    world.broken_image = "img:bad";
     world.settle();
-    world.image("img:bad");
+    world.set_image("img:bad");
     world.settle();
     assert_eq!(world.sizes(), [8, 5]);
     world.change(|d| d.spec.replicas = Some(15));
-    world.round();
+    world.reconcile();
     // 18 in total: the old set gets its share of the five new replicas, plus the remainder.
     assert_eq!(world.sizes(), [11, 7]);
 }
 
 #[test]
-fn scaling_down_in_the_middle_of_a_rollout_leaves_enough() {
+fn scaling_down_mid_rollout_keeps_minimum_availability() {
     let mut world = World::new(json!({"replicas": 16}));
     world.settle();
-    world.image("img:2");
-    world.round();
+    world.set_image("img:2");
+    world.reconcile();
     for (set, size) in world.sets.iter_mut().zip([13, 6]) {
         Arc::make_mut(set).spec.replicas = Some(size);
     }
-    world.pods_follow();
+    world.sync_pods();
     world.change(|d| d.spec.replicas = Some(8));
-    world.round();
+    world.reconcile();
     assert_eq!(world.sizes(), [7, 3]);
     // Their statuses still count 19 pods. 25 % of 8 may be unavailable.
-    world.round();
+    world.reconcile();
     assert!(world.sizes().iter().sum::<i32>() >= 6, "{:?}", world.sizes());
     world.settle();
     assert_eq!(world.sizes(), [0, 8]);
@@ -322,20 +323,20 @@ fn scaling_down_in_the_middle_of_a_rollout_leaves_enough() {
 #[test]
 fn an_old_set_without_a_status_does_not_block_the_rollout() {
     let mut world = World::new(json!({"replicas": 1}));
-    world.round();
+    world.reconcile();
     // Its status has not caught up with its generation.
     Arc::make_mut(&mut world.sets[0]).metadata.generation = Some(2);
-    world.image("img:2");
-    world.round();
+    world.set_image("img:2");
+    world.reconcile();
     assert_eq!(world.sizes(), [1, 1]);
 }
 
 /// In the middle of a stuck rolling update.
-fn halfway() -> World {
+fn stuck_rollout() -> World {
     let mut world = World::new(json!({}));
-    world.broken = "img:bad";
+    world.broken_image = "img:bad";
     world.settle();
-    world.image("img:bad");
+    world.set_image("img:bad");
     world.settle();
     assert_eq!(world.sizes(), [3, 1]);
     world
@@ -347,14 +348,14 @@ fn stale_size_annotations_do_not_block_the_rollout() {
     orphaned.settle();
     // Created by a Deployment of five, and scaled manually after that was deleted.
     sets::record_size(Arc::make_mut(&mut orphaned.sets[0]), 5, 7);
-    let mut recreated = halfway();
+    let mut recreated = stuck_rollout();
     recreated.change(|d| {
         d.spec.replicas = Some(5);
         d.spec.strategy = serde_json::from_value(json!({"type": "Recreate"})).unwrap();
     });
     for (case, mut world, sizes) in [("orphaned", orphaned, vec![0, 3]), ("recreated", recreated, vec![0, 0, 5])] {
         world.settle();
-        world.image("img:3");
+        world.set_image("img:3");
         world.settle();
         assert_eq!(world.sizes(), sizes, "{case}");
     }
@@ -363,11 +364,11 @@ fn stale_size_annotations_do_not_block_the_rollout() {
 #[test]
 fn a_rollover_scales_all_old_sets_down() {
     let mut world = World::new(json!({"replicas": 4}));
-    world.broken = "img:bad";
+    world.broken_image = "img:bad";
     world.settle();
-    world.image("img:bad");
+    world.set_image("img:bad");
     world.settle();
-    world.image("img:3");
+    world.set_image("img:3");
     world.settle();
     assert_eq!(world.sizes(), [0, 0, 4]);
     assert_eq!(world.revision(), "3");
@@ -378,7 +379,7 @@ fn old_sets_beyond_the_history_are_deleted() {
     let mut world = World::new(json!({"revisionHistoryLimit": 1}));
     world.settle();
     for image in ["img:2", "img:3", "img:4"] {
-        world.image(image);
+        world.set_image(image);
         world.settle();
     }
     assert_eq!(world.sizes(), [0, 3]);
@@ -411,14 +412,14 @@ fn annotations_are_copied_to_the_set_with_exceptions() {
 }
 
 #[test]
-fn a_failure_of_the_set_is_the_deployments() {
+fn replica_failure_is_copied_to_the_deployment() {
     let mut world = World::new(json!({}));
-    world.round();
+    world.reconcile();
     let set = Arc::make_mut(&mut world.sets[0]);
     let failure = json!({"type": "ReplicaFailure", "status": "True", "reason": "FailedCreate", "message": "quota"});
     set.status = Some(serde_json::from_value(json!({"replicas": 0, "conditions": [failure]})).unwrap());
-    world.round();
-    assert_eq!(world.condition("ReplicaFailure"), is("True", "FailedCreate"));
+    world.reconcile();
+    assert_eq!(world.condition("ReplicaFailure"), cond("True", "FailedCreate"));
     world.settle();
     assert_eq!(world.condition("ReplicaFailure"), None);
 }
@@ -427,7 +428,7 @@ fn a_failure_of_the_set_is_the_deployments() {
 fn a_terminating_deployment_only_updates_its_status() {
     let mut world = World::new(json!({}));
     world.settle();
-    world.image("img:2");
+    world.set_image("img:2");
     world.deployment.metadata.deletion_timestamp = Some(Time(world.now));
     world.settle();
     assert_eq!(world.sizes(), [3]);

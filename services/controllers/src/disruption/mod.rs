@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets: keeping the status that the API server checks on each eviction.
+//! PodDisruptionBudgets: maintains the status that the API server checks on each eviction.
 
 mod plan;
 mod scales;
@@ -18,8 +18,8 @@ use crate::common::{label_index, owner, selector};
 use crate::slim::Pod;
 use scales::Scales;
 
-/// How many seconds after a disruption was announced its Pod should be deleted.
-const DELETION_TIMEOUT: i64 = 120;
+/// How long a Pod that was marked for disruption is given to be deleted.
+const DELETION_TIMEOUT_SECS: i64 = 120;
 
 struct Budgets {
     events: EventRecorder,
@@ -31,13 +31,13 @@ struct Budgets {
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (budgets, pods) = (cluster.disruption_budgets(), cluster.pods());
-    let all = budgets.store();
+    let budget_store = budgets.store();
     let controller = cluster
         .controller("disruption")
         .watch(&budgets, |budget| vec![budget.key()])
         .watch(&pods, move |pod| {
-            let nearby = all.in_namespace(&pod.key().namespace);
-            nearby
+            let candidates = budget_store.in_namespace(&pod.key().namespace);
+            candidates
                 .iter()
                 .filter(|budget| pod_selector(budget).matches(&pod.metadata.labels))
                 .map(|budget| budget.key())
@@ -66,7 +66,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     )
 }
 
-/// Wakes a namespace's relative budgets when a workload's spec changes.
+/// Enqueues the namespace's scale-relative budgets when a workload's spec changes.
 fn on_scaling<K: Object>(budgets: Store<PodDisruptionBudget>) -> impl Fn(&Change<K>) -> Vec<ObjectKey> {
     move |change| match change {
         Change::Updated { old, new } if old.meta().generation != new.meta().generation => budgets
@@ -80,7 +80,7 @@ fn on_scaling<K: Object>(budgets: Store<PodDisruptionBudget>) -> impl Fn(&Change
 }
 
 fn pod_selector(budget: &PodDisruptionBudget) -> Selector {
-    budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()).map_or_else(Selector::nothing, selector::of)
+    budget.spec.as_ref().and_then(|spec| spec.selector.as_ref()).map_or_else(Selector::nothing, selector::from_typed)
 }
 
 #[async_trait::async_trait]
@@ -94,7 +94,7 @@ impl Reconciler for Budgets {
         let (scale, now) = (self.scale(&budget, &pods).await, self.clock.now_seconds());
         let (status, recheck) = match &scale {
             Ok(scale) => plan::status(&budget, &pods, *scale, now),
-            Err(error) => (plan::failed(&budget, &error.to_string(), now), None),
+            Err(error) => (plan::failed_status(&budget, &error.to_string(), now), None),
         };
         if budget.status.as_ref() != Some(&status) {
             // This conflicts with an eviction that was granted meanwhile, and so cannot undo its decrement.
@@ -116,7 +116,7 @@ impl Budgets {
                 please set \".spec.minAvailable\" field of the PDB to an integer value.";
             warn("UnmanagedPods", message);
         }
-        self.scales.expected(pods).await.map(Some).inspect_err(|error| {
+        self.scales.expected_pods(pods).await.map(Some).inspect_err(|error| {
             warn(
                 "CalculateExpectedPodCountFailed",
                 &format!("Failed to calculate the number of expected pods: {error}"),

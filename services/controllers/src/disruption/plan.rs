@@ -10,7 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use trireme_client::Object;
 
-use super::DELETION_TIMEOUT;
+use super::DELETION_TIMEOUT_SECS;
 use crate::common::amounts::{remaining, scaled, total};
 use crate::common::pods;
 use crate::slim::Pod;
@@ -24,28 +24,34 @@ pub(super) fn needs_scale(budget: &PodDisruptionBudget) -> bool {
     })
 }
 
-/// The new status, and the time until a granted eviction times out. `scale` is set if the budget [needs it](needs_scale).
+/// The new status, and the time until a granted eviction times out. `scale` is set if the budget [needs
+/// it](needs_scale).
 pub(super) fn status(
     budget: &PodDisruptionBudget,
     pods: &[Arc<Pod>],
     scale: Option<i32>,
     now: Timestamp,
 ) -> (PodDisruptionBudgetStatus, Option<Duration>) {
-    let (spec, before) = (budget.spec.clone().unwrap_or_default(), budget.status.clone().unwrap_or_default());
+    let (spec, old_status) = (budget.spec.clone().unwrap_or_default(), budget.status.clone().unwrap_or_default());
     let expected = scale.or(spec.min_available.as_ref().map(|_| total(pods))).unwrap_or(0);
     let desired = match &spec.max_unavailable {
         Some(unavailable) => (expected - scaled(Some(unavailable), expected, true)).max(0),
         None => scaled(spec.min_available.as_ref(), expected, true),
     };
 
-    // The API server lists a Pod when it grants its eviction. It is not healthy, although the cache may not show that yet.
-    let timeout = |granted: &Time| remaining(granted.0, DELETION_TIMEOUT, now);
+    // The API server lists a Pod when it grants its eviction. It is not healthy, although the cache may not show that
+    // yet.
+    let timeout = |granted_at: &Time| remaining(granted_at.0, DELETION_TIMEOUT_SECS, now);
     let (mut disrupted, mut healthy) = (BTreeMap::new(), 0);
     for pod in pods.iter().filter(|pod| !pod.is_deleting()) {
         let name = pod.key().name;
-        match before.disrupted_pods.as_ref().and_then(|all| all.get(&name)).filter(|granted| timeout(granted).is_some())
+        match old_status
+            .disrupted_pods
+            .as_ref()
+            .and_then(|entries| entries.get(&name))
+            .filter(|granted_at| timeout(granted_at).is_some())
         {
-            Some(granted) => _ = disrupted.insert(name, granted.clone()),
+            Some(granted_at) => _ = disrupted.insert(name, granted_at.clone()),
             None => healthy += i32::from(pods::is_ready(pod)),
         }
     }
@@ -55,19 +61,19 @@ pub(super) fn status(
         expected_pods: Some(expected),
         desired_healthy: Some(desired),
         current_healthy: Some(healthy),
-        disrupted_pods: Some(disrupted).filter(|all| !all.is_empty()),
-        ..before
+        disrupted_pods: Some(disrupted).filter(|entries| !entries.is_empty()),
+        ..old_status
     };
     let allowed = if expected > 0 { (healthy - desired).max(0) } else { 0 };
-    (allow(status, allowed, if allowed > 0 { "SufficientPods" } else { "InsufficientPods" }, "", now), recheck)
+    (with_allowed(status, allowed, if allowed > 0 { "SufficientPods" } else { "InsufficientPods" }, "", now), recheck)
 }
 
 /// The status of a budget that cannot be computed: it allows nothing.
-pub(super) fn failed(budget: &PodDisruptionBudget, message: &str, now: Timestamp) -> PodDisruptionBudgetStatus {
-    allow(budget.status.clone().unwrap_or_default(), 0, "SyncFailed", message, now)
+pub(super) fn failed_status(budget: &PodDisruptionBudget, message: &str, now: Timestamp) -> PodDisruptionBudgetStatus {
+    with_allowed(budget.status.clone().unwrap_or_default(), 0, "SyncFailed", message, now)
 }
 
-fn allow(
+fn with_allowed(
     mut status: PodDisruptionBudgetStatus,
     allowed: i32,
     reason: &str,

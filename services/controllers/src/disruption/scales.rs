@@ -1,4 +1,4 @@
-//! How many Pods the controllers of some Pods want in total.
+//! Sums the desired replicas of the controllers that own a set of Pods.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use trireme_client::{Client, Known, Object, ReconcileError, Store};
+use trireme_client::{Client, Object, ReconcileError, Store, TypedResource};
 
 use crate::common::owner;
 use crate::slim::Pod;
@@ -20,16 +20,16 @@ pub(super) struct Scales {
 }
 
 impl Scales {
-    /// Pods without a controller add nothing.
-    pub(super) async fn expected(&self, pods: &[Arc<Pod>]) -> Result<i32, ReconcileError> {
+    /// The total scale of the Pods' controllers. Pods without a controller are not counted.
+    pub(super) async fn expected_pods(&self, pods: &[Arc<Pod>]) -> Result<i32, ReconcileError> {
         let (mut seen, mut scales) = (HashSet::new(), HashMap::new());
         for pod in pods {
             let Some(reference) = owner::controller_of(&pod.metadata).filter(|owner| seen.insert(&owner.uid)) else {
                 continue;
             };
-            let (uid, replicas) = match self.cached(pod) {
+            let (uid, replicas) = match self.cached_scale(pod) {
                 Some(scale) => scale,
-                None => (reference.uid.clone(), self.subresource(pod, reference).await?),
+                None => (reference.uid.clone(), self.fetch_scale(pod, reference).await?),
             };
             scales.insert(uid, replicas);
         }
@@ -37,7 +37,7 @@ impl Scales {
     }
 
     /// The UID and scale of a built-in controller. All ReplicaSets of a Deployment count as the Deployment.
-    fn cached(&self, pod: &Pod) -> Option<(String, i32)> {
+    fn cached_scale(&self, pod: &Pod) -> Option<(String, i32)> {
         let scale = |uid: &str, replicas: Option<i32>| Some((uid.to_owned(), replicas?));
         if let Some(set) = controller_in(&self.replica_sets, pod) {
             return match controller_in(&self.deployments, &*set) {
@@ -52,7 +52,7 @@ impl Scales {
         scale(controller.uid(), controller.spec.as_ref()?.replicas)
     }
 
-    async fn subresource(&self, pod: &Pod, owner: &OwnerReference) -> Result<i32, ReconcileError> {
+    async fn fetch_scale(&self, pod: &Pod, owner: &OwnerReference) -> Result<i32, ReconcileError> {
         let key = pod.key();
         let resource = crate::common::scalable::resource(&self.client, &owner.api_version, &owner.kind).await?;
         match self.client.dynamic(&resource, &key.namespace).get_subresource(&owner.name, "scale").await {
@@ -65,6 +65,6 @@ impl Scales {
     }
 }
 
-fn controller_in<O: Known>(owners: &Store<O>, object: &impl Object) -> Option<Arc<O>> {
+fn controller_in<O: TypedResource>(owners: &Store<O>, object: &impl Object) -> Option<Arc<O>> {
     owners.get(&owner::controller_key::<O>(object)?).filter(|found| owner::is_controlled_by(object.meta(), found.uid()))
 }

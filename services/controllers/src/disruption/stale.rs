@@ -1,4 +1,4 @@
-//! Resetting the `DisruptionTarget` condition of Pods whose announced deletion never came.
+//! Resets the `DisruptionTarget` condition of Pods that were marked for disruption but never deleted.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use trireme_client::{
     Action, Client, Clock, Controller, Object, ObjectKey, Patch, PatchParams, ReconcileError, Reconciler, Store,
 };
 
-use super::DELETION_TIMEOUT;
+use super::DELETION_TIMEOUT_SECS;
 use crate::cluster::Cluster;
 use crate::common::amounts::remaining;
 use crate::common::{conditions, pods};
@@ -47,8 +47,8 @@ impl Reconciler for StaleConditions {
         let Some(pod) = self.pods.get(key) else { return Ok(Action::Done) };
         let Some(since) = targeted_since(&pod) else { return Ok(Action::Done) };
         let now = self.clock.now_seconds();
-        if let Some(wait) = remaining(since, DELETION_TIMEOUT, now) {
-            return Ok(Action::RequeueAfter(wait));
+        if let Some(delay) = remaining(since, DELETION_TIMEOUT_SECS, now) {
+            return Ok(Action::RequeueAfter(delay));
         }
         let condition = json!({"type": CONDITION, "status": "False", "reason": null, "message": null,
             "lastTransitionTime": now, "observedGeneration": pod.metadata.generation});

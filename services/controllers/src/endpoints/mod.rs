@@ -1,4 +1,4 @@
-//! Endpoints: the older form of a Service's addresses, for clients that do not know slices.
+//! Endpoints: the legacy form of a Service's addresses, for clients that do not support EndpointSlices.
 
 mod plan;
 
@@ -16,7 +16,7 @@ use crate::slim::Pod;
 
 const NAME: &str = "endpoints";
 
-struct EndpointsOfServices {
+struct EndpointsReconciler {
     client: Client,
     services: Store<Service>,
     pods: Store<Pod>,
@@ -26,13 +26,13 @@ struct EndpointsOfServices {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, pods, endpoints) = (cluster.services(), cluster.pods(), cluster.endpoints());
-    let (all, known) = (services.store(), services.store());
+    let (services_for_pod, services_for_endpoints) = (services.store(), services.store());
     let controller = cluster
         .controller(NAME)
         .watch(&services, |service| vec![service.key()])
-        .depends_on(&pods, move |change| services_of(change, &all))
-        .watch_changes(&endpoints, move |change| concerned(change, &known));
-    let reconciler = EndpointsOfServices {
+        .depends_on(&pods, move |change| services_of(change, &services_for_pod))
+        .watch_changes(&endpoints, move |change| affected_keys(change, &services_for_endpoints));
+    let reconciler = EndpointsReconciler {
         client: cluster.client.clone(),
         services: services.store(),
         pods: pods.store(),
@@ -43,30 +43,30 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 
 /// The keys that a change of an Endpoints object affects. A manually created one is left alone, since its Service may
 /// come later or never.
-fn concerned(change: &Change<Endpoints>, services: &Store<Service>) -> Vec<ObjectKey> {
+fn affected_keys(change: &Change<Endpoints>, services: &Store<Service>) -> Vec<ObjectKey> {
     let key = change.object().key();
     let has_service = services.get(&key).is_some();
-    let is_concerned = match change {
+    let is_affected = match change {
         Change::Deleted(_) => has_service,
         // Left by a Service that was deleted while no worker was watching.
         Change::Added(endpoints) => !has_service && plan::is_managed(endpoints),
         Change::Updated { .. } => false,
     };
-    if is_concerned { vec![key] } else { Vec::new() }
+    if is_affected { vec![key] } else { Vec::new() }
 }
 
 #[async_trait::async_trait]
-impl Reconciler for EndpointsOfServices {
+impl Reconciler for EndpointsReconciler {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let api = self.client.namespaced::<Endpoints>(&key.namespace);
         let existing = self.endpoints.get(key);
         let Some(service) = self.services.get(key) else {
-            let leader = existing.as_ref().is_some_and(|e| {
+            let is_leader_lock = existing.as_ref().is_some_and(|e| {
                 // Old clients use Endpoints without a Service as leader election locks.
                 let annotations = e.metadata.annotations.as_ref();
                 annotations.is_some_and(|a| a.contains_key("control-plane.alpha.kubernetes.io/leader"))
             });
-            let Some(existing) = existing.filter(|_| !leader) else { return Ok(Action::Done) };
+            let Some(existing) = existing.filter(|_| !is_leader_lock) else { return Ok(Action::Done) };
             // Confirm with the API server that the Service is gone.
             if self.client.namespaced::<Service>(&key.namespace).get_opt(&key.name).await?.is_none() {
                 match api.delete(&key.name, &DeleteParams::uid(existing.uid())).await {
@@ -79,11 +79,11 @@ impl Reconciler for EndpointsOfServices {
         let Some(selector) = selector(&service) else { return Ok(Action::Done) };
         let pods = label_index::select(&self.pods, &key.namespace, &selector);
         let Some(next) = plan::plan(&service, &pods, existing.as_deref()) else { return Ok(Action::Done) };
-        let written = match existing {
+        let result = match existing {
             Some(_) => api.update(&PostParams::default(), &next).await,
             None => api.create(&PostParams::default(), &next).await,
         };
-        match written {
+        match result {
             Err(error) if error.is_namespace_terminating() => Ok(Action::Done),
             other => other.map(|_| Action::Done).map_err(Into::into),
         }
@@ -108,11 +108,11 @@ mod tests {
             )
         };
         let (managed, foreign) = ("endpoint-controller", "somebody");
-        let is_concerned = |change| !concerned(&change, &services).is_empty();
-        assert!(!is_concerned(Change::Added(endpoints("db", foreign))));
-        assert!(!is_concerned(Change::Deleted(endpoints("db", foreign))));
-        assert!(is_concerned(Change::Added(endpoints("db", managed))), "a Service left it behind");
-        assert!(!is_concerned(Change::Added(endpoints("web", managed))));
-        assert!(is_concerned(Change::Deleted(endpoints("web", managed))), "the Service needs it");
+        let is_affected = |change| !affected_keys(&change, &services).is_empty();
+        assert!(!is_affected(Change::Added(endpoints("db", foreign))));
+        assert!(!is_affected(Change::Deleted(endpoints("db", foreign))));
+        assert!(is_affected(Change::Added(endpoints("db", managed))), "a Service left it behind");
+        assert!(!is_affected(Change::Added(endpoints("web", managed))));
+        assert!(is_affected(Change::Deleted(endpoints("web", managed))), "the Service needs it");
     }
 }

@@ -15,12 +15,17 @@ const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
 const HEADLESS: &str = "service.kubernetes.io/headless";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
-/// The most addresses in an Endpoints object. The rest are only in slices.
+/// The maximum number of addresses in an Endpoints object. The rest are only in slices.
 const MAX_ADDRESSES: usize = 1000;
 
 /// Whether this controller or upstream's created it.
 pub(super) fn is_managed(endpoints: &Endpoints) -> bool {
-    endpoints.metadata.labels.as_ref().and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|by| by == MANAGER)
+    endpoints
+        .metadata
+        .labels
+        .as_ref()
+        .and_then(|labels| labels.get(MANAGED_BY))
+        .is_some_and(|manager| manager == MANAGER)
 }
 
 /// The Service's new Endpoints, or `None` if they are unchanged.
@@ -58,39 +63,39 @@ type Group = (Vec<EndpointPort>, Vec<EndpointAddress>, Vec<EndpointAddress>);
 /// Addresses with the same ports share a subset.
 fn subsets(service: &Service, selected: &[Arc<Pod>]) -> Vec<EndpointSubset> {
     let spec = service.spec.clone().unwrap_or_default();
-    let publish = spec.publish_not_ready_addresses.unwrap_or(false);
-    let wanted = spec.ports.clone().unwrap_or_default();
+    let publish_not_ready = spec.publish_not_ready_addresses.unwrap_or(false);
+    let service_ports = spec.ports.clone().unwrap_or_default();
     let mut groups: BTreeMap<Vec<PortKey>, Group> = BTreeMap::new();
-    for pod in selected.iter().filter(|p| belongs(p, publish)) {
+    for pod in selected.iter().filter(|p| is_endpoint(p, publish_not_ready)) {
         let Some(address) = address(service, pod) else { continue };
-        let mut found: Vec<EndpointPort> = wanted
+        let mut pod_ports: Vec<EndpointPort> = service_ports
             .iter()
             .filter_map(|port| {
                 Some(EndpointPort {
                     name: port.name.clone().filter(|n| !n.is_empty()),
-                    port: ports::target(pod, port)?,
+                    port: ports::target_port(pod, port)?,
                     protocol: Some(port.protocol.clone().unwrap_or_else(|| "TCP".to_owned())),
                     app_protocol: port.app_protocol.clone(),
                 })
             })
             .collect();
-        if found.is_empty() && !wanted.is_empty() {
+        if pod_ports.is_empty() && !service_ports.is_empty() {
             continue;
         }
-        found.sort_by_key(port_key);
-        let key = found.iter().map(port_key).collect();
-        let group = groups.entry(key).or_insert_with(|| (found, Vec::new(), Vec::new()));
-        if publish || pods::is_ready(pod) { group.1.push(address) } else { group.2.push(address) }
+        pod_ports.sort_by_key(port_key);
+        let key = pod_ports.iter().map(port_key).collect();
+        let group = groups.entry(key).or_insert_with(|| (pod_ports, Vec::new(), Vec::new()));
+        if publish_not_ready || pods::is_ready(pod) { group.1.push(address) } else { group.2.push(address) }
     }
-    let some = |mut addresses: Vec<EndpointAddress>| {
+    let sorted = |mut addresses: Vec<EndpointAddress>| {
         addresses.sort_by_key(|a| a.ip.parse::<std::net::IpAddr>().ok());
         Some(addresses).filter(|a| !a.is_empty())
     };
     groups
         .into_values()
         .map(|(ports, ready, unready)| EndpointSubset {
-            addresses: some(ready),
-            not_ready_addresses: some(unready),
+            addresses: sorted(ready),
+            not_ready_addresses: sorted(unready),
             ports: Some(ports).filter(|p| !p.is_empty()),
         })
         .collect()
@@ -100,15 +105,15 @@ fn port_key(port: &EndpointPort) -> PortKey {
     (port.name.clone().unwrap_or_default(), port.port, port.protocol.clone().unwrap_or_default())
 }
 
-/// Unlike in slices, a pod that is being deleted is left out unless everything is published.
-fn belongs(pod: &Pod, publish: bool) -> bool {
-    !pods::is_finished(pod) && !ports::addresses(pod).is_empty() && (publish || !pod.is_deleting())
+/// Unlike in slices, a terminating Pod is omitted unless not-ready addresses are published.
+fn is_endpoint(pod: &Pod, publish_not_ready: bool) -> bool {
+    !pods::is_finished(pod) && !ports::addresses(pod).is_empty() && (publish_not_ready || !pod.is_deleting())
 }
 
 fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
-    let first = service.spec.as_ref().and_then(|s| s.ip_families.as_ref()?.first());
-    let six = first.is_some_and(|f| f == "IPv6");
-    let ip = ports::addresses(pod).into_iter().find(|ip| ip.is_ipv6() == six)?;
+    let family = service.spec.as_ref().and_then(|s| s.ip_families.as_ref()?.first());
+    let is_ipv6 = family.is_some_and(|f| f == "IPv6");
+    let ip = ports::addresses(pod).into_iter().find(|ip| ip.is_ipv6() == is_ipv6)?;
     Some(EndpointAddress {
         ip: ip.to_string(),
         hostname: ports::hostname(pod, service),
@@ -124,17 +129,17 @@ fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
 }
 
 fn truncate(mut subsets: Vec<EndpointSubset>) -> (Vec<EndpointSubset>, bool) {
-    let mut room = MAX_ADDRESSES;
+    let mut remaining = MAX_ADDRESSES;
     let mut truncated = false;
-    let mut cut = |addresses: &mut Option<Vec<EndpointAddress>>| {
+    let mut limit = |addresses: &mut Option<Vec<EndpointAddress>>| {
         if let Some(list) = addresses {
-            truncated |= list.len() > room;
-            list.truncate(room);
-            room -= list.len();
+            truncated |= list.len() > remaining;
+            list.truncate(remaining);
+            remaining -= list.len();
         }
     };
-    subsets.iter_mut().for_each(|s| cut(&mut s.addresses));
-    subsets.iter_mut().for_each(|s| cut(&mut s.not_ready_addresses));
+    subsets.iter_mut().for_each(|s| limit(&mut s.addresses));
+    subsets.iter_mut().for_each(|s| limit(&mut s.not_ready_addresses));
     (subsets, truncated)
 }
 

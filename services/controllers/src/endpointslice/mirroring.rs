@@ -1,4 +1,5 @@
-//! Mirroring the hand-written Endpoints of a Service without a selector into EndpointSlices, which the proxy and DNS read.
+//! Mirroring the hand-written Endpoints of a Service without a selector into EndpointSlices, which the proxy and DNS
+//! read.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -30,12 +31,12 @@ struct Mirror {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, endpoints, slices) = (cluster.services(), cluster.endpoints(), cluster.slices());
     let key_if_manual = |service: &Service| is_manual(service).then(|| service.key());
-    let all = services.store();
+    let service_store = services.store();
     let controller = cluster
         .controller("endpointslice-mirroring")
         .watch(&services, move |service| key_if_manual(service).into_iter().collect())
         .watch(&endpoints, move |endpoints| {
-            all.get(&endpoints.key()).as_deref().and_then(key_if_manual).into_iter().collect()
+            service_store.get(&endpoints.key()).as_deref().and_then(key_if_manual).into_iter().collect()
         })
         .watch(&slices, |slice| source_of(slice).into_iter().collect());
     (
@@ -67,12 +68,12 @@ impl Reconciler for Mirror {
         let mut unused = self.slices.by_index(SLICE_SERVICE, &key.to_string());
         unused.retain(|slice| source_of(slice).is_some() && !slice.is_deleting());
         let api = self.client.namespaced::<EndpointSlice>(&key.namespace);
-        for slice in source.as_deref().map(mirrored).unwrap_or_default() {
+        for slice in source.as_deref().map(mirror_slices).unwrap_or_default() {
             let ports = |slice: &EndpointSlice| slice.ports.clone().unwrap_or_default();
             let same_ports =
                 unused.iter().position(|old| old.address_type == slice.address_type && ports(old) == ports(&slice));
             let Some(old) = same_ports.map(|at| unused.remove(at)) else {
-                api.create_certainly(&slice).await?;
+                api.create_with_retry(&slice).await?;
                 continue;
             };
             let ObjectMeta { labels, annotations, owner_references, .. } = slice.metadata;
@@ -89,7 +90,7 @@ impl Reconciler for Mirror {
 }
 
 /// The slices for these Endpoints: one per set of ports and address family.
-fn mirrored(source: &Endpoints) -> Vec<EndpointSlice> {
+fn mirror_slices(source: &Endpoints) -> Vec<EndpointSlice> {
     let Some(metadata) = metadata(source) else { return Vec::new() };
     let mut groups = BTreeMap::<_, BTreeMap<IpAddr, Endpoint>>::new();
     for subset in source.subsets.iter().flatten() {
@@ -131,15 +132,15 @@ fn mirrored(source: &Endpoints) -> Vec<EndpointSlice> {
 fn metadata(source: &Endpoints) -> Option<ObjectMeta> {
     let (mut labels, mut annotations) =
         (source.metadata.labels.clone().unwrap_or_default(), source.metadata.annotations.clone().unwrap_or_default());
-    let skipped = source.is_deleting()
+    let should_skip = source.is_deleting()
         || labels.get("endpointslice.kubernetes.io/skip-mirror").is_some_and(|skip| skip == "true")
         || annotations.contains_key("control-plane.alpha.kubernetes.io/leader");
     labels.extend([(SERVICE_NAME.to_owned(), source.key().name), (MANAGED_BY.to_owned(), MANAGER.to_owned())]);
     annotations.retain(|name, _| name != TRIGGER_TIME && name != "kubectl.kubernetes.io/last-applied-configuration");
-    (!skipped).then(|| ObjectMeta {
+    (!should_skip).then(|| ObjectMeta {
         generate_name: Some(names::prefix(&source.key().name)),
         labels: Some(labels),
-        annotations: Some(annotations).filter(|all| !all.is_empty()),
+        annotations: Some(annotations).filter(|entries| !entries.is_empty()),
         owner_references: Some(vec![owner::reference_to(source)]),
         ..ObjectMeta::default()
     })
@@ -175,7 +176,7 @@ mod tests {
             {"ports": [{"port": 1}], "notReadyAddresses": [{"ip": "192.0.2.2"}]},
             {"ports": [{"port": 2}], "addresses": [{"ip": "192.0.2.1"}]},
         ]});
-        let summary = mirrored(&from_value(source.clone()).unwrap()).into_iter().map(|slice| {
+        let summary = mirror_slices(&from_value(source.clone()).unwrap()).into_iter().map(|slice| {
             let ready: Vec<_> = slice.endpoints.unwrap().into_iter().map(|e| e.conditions.unwrap().ready).collect();
             json!([slice.ports.unwrap()[0].port, slice.address_type, ready])
         });
@@ -184,6 +185,6 @@ mod tests {
             json!([[1, "IPv4", [true, false]], [1, "IPv6", [true]], [2, "IPv4", [true]]])
         );
         source["metadata"]["labels"] = json!({"endpointslice.kubernetes.io/skip-mirror": "true"});
-        assert_eq!(mirrored(&from_value(source).unwrap()), []);
+        assert_eq!(mirror_slices(&from_value(source).unwrap()), []);
     }
 }

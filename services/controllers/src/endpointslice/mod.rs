@@ -32,11 +32,11 @@ struct Slices {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (services, pods, nodes, slices) = (cluster.services(), cluster.pods(), cluster.nodes(), cluster.slices());
-    let all = services.store();
+    let service_store = services.store();
     let controller = cluster
         .controller(NAME)
         .watch(&services, |service| vec![service.key()])
-        .depends_on(&pods, move |change| services_of(change, &all))
+        .depends_on(&pods, move |change| services_of(change, &service_store))
         .watch(&slices, service_of)
         .reads(&nodes);
     let reconciler = Slices {
@@ -53,7 +53,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 /// The Services that select a Pod before or after its change. A change that affects no endpoint yields none.
 pub(crate) fn services_of(change: &Change<Pod>, services: &Store<Service>) -> Vec<ObjectKey> {
     let states: Vec<&Pod> = match change {
-        Change::Updated { old, new } if !shows(old, new) => return Vec::new(),
+        Change::Updated { old, new } if !affects_endpoints(old, new) => return Vec::new(),
         Change::Updated { old, new } => vec![old, new],
         Change::Added(pod) | Change::Deleted(pod) => vec![pod],
     };
@@ -66,8 +66,8 @@ pub(crate) fn services_of(change: &Change<Pod>, services: &Store<Service>) -> Ve
         .collect()
 }
 
-fn shows(old: &Pod, new: &Pod) -> bool {
-    let seen = |pod: &Pod| {
+fn affects_endpoints(old: &Pod, new: &Pod) -> bool {
+    let relevant_fields = |pod: &Pod| {
         (
             ports::addresses(pod),
             crate::common::pods::is_ready(pod),
@@ -77,7 +77,7 @@ fn shows(old: &Pod, new: &Pod) -> bool {
             pod.spec.as_ref().map(|s| (s.node_name.clone(), s.hostname.clone(), s.subdomain.clone())),
         )
     };
-    seen(old) != seen(new)
+    relevant_fields(old) != relevant_fields(new)
 }
 
 fn service_of(slice: &EndpointSlice) -> Vec<ObjectKey> {
@@ -100,7 +100,7 @@ pub(crate) fn selector(service: &Service) -> Option<Selector> {
 }
 
 /// The trigger time: the latest of the Service's creation and its Pods' readiness transitions.
-fn trigger(service: &Service, pods: &[Arc<Pod>]) -> Option<String> {
+fn trigger_time(service: &Service, pods: &[Arc<Pod>]) -> Option<String> {
     let created = service.metadata.creation_timestamp.as_ref().map(|t| t.0);
     let ready = pods.iter().filter_map(|p| {
         let condition = crate::common::conditions::of_pod(p, "Ready")?;
@@ -125,11 +125,11 @@ impl Reconciler for Slices {
             slices: &slices,
             node: &node,
             max_endpoints: self.max_endpoints,
-            trigger: trigger(&service, &pods),
+            trigger_time: trigger_time(&service, &pods),
         });
         let api = self.client.namespaced::<EndpointSlice>(&key.namespace);
         for slice in &plan.create {
-            match api.create_certainly(slice).await {
+            match api.create_with_retry(slice).await {
                 Err(error) if error.is_namespace_terminating() => return Ok(Action::Done),
                 other => drop(other?),
             }

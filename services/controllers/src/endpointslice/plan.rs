@@ -31,7 +31,7 @@ pub(super) struct Observed<'a> {
     pub(super) node: &'a dyn Fn(&str) -> Option<Arc<Node>>,
     pub(super) max_endpoints: usize,
     /// The trigger time annotation for the slices that change.
-    pub(super) trigger: Option<String>,
+    pub(super) trigger_time: Option<String>,
 }
 
 /// The writes to make.
@@ -44,7 +44,7 @@ pub(super) struct Plan {
     pub(super) unknown_nodes: Vec<String>,
 }
 
-/// Ports as they are compared.
+/// A set of ports, normalized for comparison.
 type PortKey = Vec<(Option<String>, Option<String>, Option<i32>, Option<String>)>;
 
 fn port_key(ports: &[EndpointPort]) -> PortKey {
@@ -73,9 +73,10 @@ pub(super) fn plan(observed: &Observed<'_>) -> Plan {
 
 fn families(service: &Service) -> Vec<&'static str> {
     let spec = service.spec.clone().unwrap_or_default();
-    let named: Vec<_> = spec.ip_families.iter().flatten().map(|f| if f == "IPv6" { "IPv6" } else { "IPv4" }).collect();
+    let specified: Vec<_> =
+        spec.ip_families.iter().flatten().map(|f| if f == "IPv6" { "IPv6" } else { "IPv4" }).collect();
     match spec.cluster_ip.as_deref() {
-        _ if !named.is_empty() => named,
+        _ if !specified.is_empty() => specified,
         Some(ip) if ip.contains(':') => vec!["IPv6"],
         Some("None") | None => vec!["IPv4", "IPv6"],
         Some(_) => vec!["IPv4"],
@@ -84,57 +85,57 @@ fn families(service: &Service) -> Vec<&'static str> {
 
 fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
     let service = observed.service;
-    let mut wanted: BTreeMap<PortKey, (Vec<EndpointPort>, Vec<Endpoint>)> = BTreeMap::new();
-    for pod in observed.pods.iter().filter(|p| belongs(p)) {
+    let mut desired: BTreeMap<PortKey, (Vec<EndpointPort>, Vec<Endpoint>)> = BTreeMap::new();
+    for pod in observed.pods.iter().filter(|p| is_endpoint(p)) {
         let node_name = pod.spec.as_ref().and_then(|s| s.node_name.clone()).unwrap_or_default();
         let node = (observed.node)(&node_name);
-        let publish = service.spec.as_ref().and_then(|s| s.publish_not_ready_addresses).unwrap_or(false);
-        if node.is_none() && !publish {
+        let publish_not_ready = service.spec.as_ref().and_then(|s| s.publish_not_ready_addresses).unwrap_or(false);
+        if node.is_none() && !publish_not_ready {
             plan.unknown_nodes.push(node_name);
             continue;
         }
         let ports = pod_ports(service, pod);
-        let slot = wanted.entry(port_key(&ports)).or_insert_with(|| (ports, Vec::new()));
+        let slot = desired.entry(port_key(&ports)).or_insert_with(|| (ports, Vec::new()));
         if let Some(endpoint) = endpoint(service, pod, node.as_deref(), family) {
             slot.1.push(endpoint);
         }
     }
-    let here = observed.slices.iter().filter(|s| s.address_type == family);
+    let family_slices = observed.slices.iter().filter(|s| s.address_type == family);
     let mut existing: BTreeMap<PortKey, Vec<&EndpointSlice>> = BTreeMap::new();
     let (mut create, mut update, mut delete) = (Vec::new(), Vec::new(), Vec::new());
     let mut count = 0;
-    for slice in here {
+    for slice in family_slices {
         count += 1;
-        if owned_by(slice, service) {
+        if is_owned_by(slice, service) {
             existing.entry(port_key(slice.ports.as_deref().unwrap_or_default())).or_default().push(slice);
         } else {
             delete.push((**slice).clone());
         }
     }
-    for (key, (ports, endpoints)) in wanted {
+    for (key, (ports, endpoints)) in desired {
         let slices = existing.remove(&key).unwrap_or_default();
-        let arranged = arrange(observed, family, &ports, endpoints, slices);
-        create.extend(arranged.create);
-        update.extend(arranged.update);
-        delete.extend(arranged.delete);
+        let family_plan = distribute(observed, family, &ports, endpoints, slices);
+        create.extend(family_plan.create);
+        update.extend(family_plan.update);
+        delete.extend(family_plan.delete);
     }
     delete.extend(existing.into_values().flatten().map(|s| (*s).clone()));
     // A Service always has a slice, which distinguishes "no endpoints" from "not reconciled yet".
     if create.is_empty() && delete.len() == count {
         let placeholder_slice = new_slice(service, family, &[]);
-        let keep = |s: &EndpointSlice| {
+        let is_placeholder = |s: &EndpointSlice| {
             endpoints(s).is_empty()
                 && s.ports.as_ref().is_none_or(Vec::is_empty)
                 && s.metadata.labels == placeholder_slice.metadata.labels
         };
-        match delete.iter().position(keep) {
+        match delete.iter().position(is_placeholder) {
             Some(at) => drop(delete.remove(at)),
             None => create.push(placeholder_slice),
         }
     }
     // Update a slice instead of deleting one and creating another.
     while !create.is_empty()
-        && let Some(at) = delete.iter().position(|s| owned_by(s, service))
+        && let Some(at) = delete.iter().position(|s| is_owned_by(s, service))
     {
         let old = delete.remove(at);
         if let Some(mut slice) = create.pop() {
@@ -148,7 +149,7 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
     }
     for slice in create.iter_mut().chain(&mut update) {
         let annotations = slice.metadata.annotations.get_or_insert_default();
-        match &observed.trigger {
+        match &observed.trigger_time {
             Some(time) => drop(annotations.insert(TRIGGER_TIME.to_owned(), time.clone())),
             None => drop(annotations.remove(TRIGGER_TIME)),
         }
@@ -163,16 +164,16 @@ fn plan_family(observed: &Observed<'_>, family: &'static str, plan: &mut Plan) {
 
 /// Distributes endpoints with the same ports over slices. Existing ones stay in place, and new ones fill the slices
 /// that change anyway, then those with room, then new slices.
-fn arrange(
+fn distribute(
     observed: &Observed<'_>,
     family: &'static str,
     ports: &[EndpointPort],
-    wanted: Vec<Endpoint>,
+    desired: Vec<Endpoint>,
     existing: Vec<&EndpointSlice>,
 ) -> Plan {
     let mut missing: HashMap<String, Endpoint> = HashMap::new();
     let mut order = Vec::new();
-    for endpoint in wanted {
+    for endpoint in desired {
         let id = identity(&endpoint);
         if missing.insert(id.clone(), endpoint).is_none() {
             order.push(id);
@@ -219,7 +220,7 @@ fn arrange(
 }
 
 /// A Pod is an endpoint from when it has an address until it terminates.
-fn belongs(pod: &Pod) -> bool {
+fn is_endpoint(pod: &Pod) -> bool {
     !pods::is_finished(pod) && !ports::addresses(pod).is_empty()
 }
 
@@ -233,13 +234,14 @@ fn identity(endpoint: &Endpoint) -> String {
 }
 
 fn pod_ports(service: &Service, pod: &Pod) -> Vec<EndpointPort> {
-    let all = service.spec.as_ref().and_then(|s| s.ports.as_ref());
-    all.into_iter()
+    let service_ports = service.spec.as_ref().and_then(|s| s.ports.as_ref());
+    service_ports
+        .into_iter()
         .flatten()
         .filter_map(|port| {
             Some(EndpointPort {
                 name: Some(port.name.clone().unwrap_or_default()),
-                port: Some(ports::target(pod, port)?),
+                port: Some(ports::target_port(pod, port)?),
                 protocol: Some(port.protocol.clone().unwrap_or_else(|| "TCP".to_owned())),
                 app_protocol: port.app_protocol.clone(),
             })
@@ -255,8 +257,8 @@ fn endpoint(service: &Service, pod: &Pod, node: Option<&Node>, family: &str) -> 
     }
     let spec = service.spec.as_ref();
     let (serving, terminating) = (pods::is_ready(pod), pod.is_deleting());
-    let publish = spec.and_then(|s| s.publish_not_ready_addresses).unwrap_or(false);
-    let ready = publish || (serving && !terminating);
+    let publish_not_ready = spec.and_then(|s| s.publish_not_ready_addresses).unwrap_or(false);
+    let ready = publish_not_ready || (serving && !terminating);
     let node_name = pod.spec.as_ref().and_then(|s| s.node_name.clone()).filter(|n| !n.is_empty());
     let zone = node.and_then(|n| n.metadata.labels.as_ref()?.get(ZONE).cloned()).filter(|z| !z.is_empty());
     let preference = spec.and_then(|s| s.traffic_distribution.as_deref()).unwrap_or_default();
@@ -284,13 +286,13 @@ fn endpoint(service: &Service, pod: &Pod, node: Option<&Node>, family: &str) -> 
 
 /// The topology hints of an endpoint.
 fn hints(preference: &str, zone: Option<&str>, node: Option<&str>) -> Option<EndpointHints> {
-    let near = matches!(preference, "PreferClose" | "PreferSameZone" | "PreferSameNode");
-    let zone = zone.filter(|_| near).map(|name| vec![ForZone { name: name.to_owned() }]);
+    let prefers_zone = matches!(preference, "PreferClose" | "PreferSameZone" | "PreferSameNode");
+    let zone = zone.filter(|_| prefers_zone).map(|name| vec![ForZone { name: name.to_owned() }]);
     let node = node.filter(|_| preference == "PreferSameNode").map(|name| vec![ForNode { name: name.to_owned() }]);
     (zone.is_some() || node.is_some()).then_some(EndpointHints { for_zones: zone, for_nodes: node })
 }
 
-fn owned_by(slice: &EndpointSlice, service: &Service) -> bool {
+fn is_owned_by(slice: &EndpointSlice, service: &Service) -> bool {
     slice.metadata.owner_references.iter().flatten().any(|r| r.uid == service.uid() && r.kind == "Service")
 }
 
@@ -354,7 +356,7 @@ mod tests {
 
     fn run(service: &Service, pods: &[Arc<Pod>], slices: &[EndpointSlice], max_endpoints: usize) -> Plan {
         let slices: Vec<_> = slices.iter().cloned().map(Arc::new).collect();
-        plan(&Observed { service, pods, slices: &slices, node: &node, max_endpoints, trigger: None })
+        plan(&Observed { service, pods, slices: &slices, node: &node, max_endpoints, trigger_time: None })
     }
 
     fn stored(mut slice: EndpointSlice) -> EndpointSlice {
@@ -381,37 +383,37 @@ mod tests {
     fn a_second_reconcile_changes_nothing() {
         let (service, pods) = (service(json!({})), [pod("a", "10.0.0.1", true)]);
         let slice = stored(run(&service, &pods, &[], 100).create.remove(0));
-        let again = run(&service, &pods, &[slice], 100);
-        assert!(again.create.is_empty() && again.update.is_empty() && again.delete.is_empty(), "{again:?}");
+        let second = run(&service, &pods, &[slice], 100);
+        assert!(second.create.is_empty() && second.update.is_empty() && second.delete.is_empty(), "{second:?}");
     }
 
     #[test]
-    fn a_service_without_pods_has_an_empty_slice_that_becomes_the_first() {
+    fn placeholder_slice_is_reused_for_the_first_endpoint() {
         let service = service(json!({}));
         let empty = run(&service, &[], &[], 100);
         assert_eq!((empty.create.len(), endpoints(&empty.create[0]).len()), (1, 0));
         let placeholder_slice = stored(empty.create[0].clone());
-        let again = run(&service, &[], std::slice::from_ref(&placeholder_slice), 100);
-        assert!(again.create.is_empty() && again.delete.is_empty());
+        let second = run(&service, &[], std::slice::from_ref(&placeholder_slice), 100);
+        assert!(second.create.is_empty() && second.delete.is_empty());
         let first = run(&service, &[pod("a", "10.0.0.1", true)], std::slice::from_ref(&placeholder_slice), 100);
         assert_eq!((first.create.len(), first.update.len(), first.delete.len()), (0, 1, 0));
         assert_eq!(first.update[0].metadata.name, placeholder_slice.metadata.name);
-        let back = run(&service, &[], &[stored(first.update[0].clone())], 100);
-        assert_eq!((back.create.len(), back.update.len(), back.delete.len()), (0, 1, 0));
-        assert!(endpoints(&back.update[0]).is_empty());
+        let emptied = run(&service, &[], &[stored(first.update[0].clone())], 100);
+        assert_eq!((emptied.create.len(), emptied.update.len(), emptied.delete.len()), (0, 1, 0));
+        assert!(endpoints(&emptied.update[0]).is_empty());
     }
 
     #[test]
-    fn a_full_slice_is_followed_by_another() {
+    fn endpoints_overflow_into_new_slices() {
         let pods: Vec<_> = (0..5).map(|i| pod(&format!("p{i}"), &format!("10.0.0.{i}"), true)).collect();
         let service = service(json!({}));
         let plan = run(&service, &pods, &[], 2);
         let sizes: Vec<_> = plan.create.iter().map(|s| endpoints(s).len()).collect();
         assert_eq!(sizes, [2, 2, 1]);
         let slices: Vec<_> = plan.create.into_iter().map(stored).collect();
-        let mut more = pods;
-        more.push(pod("p5", "10.0.0.9", true));
-        let plan = run(&service, &more, &slices, 2);
+        let mut more_pods = pods;
+        more_pods.push(pod("p5", "10.0.0.9", true));
+        let plan = run(&service, &more_pods, &slices, 2);
         assert_eq!((plan.create.len(), plan.update.len()), (0, 1));
         assert_eq!(endpoints(&plan.update[0]).len(), 2);
     }
@@ -450,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_on_an_unknown_node_is_waited_for() {
+    fn pod_on_an_unknown_node_is_skipped_and_retried() {
         let mut pod = (*pod("a", "10.0.0.1", true)).clone();
         pod.spec.as_mut().unwrap().node_name = Some("n9".into());
         let plan = run(&service(json!({})), &[Arc::new(pod)], &[], 100);

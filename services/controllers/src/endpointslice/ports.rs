@@ -1,4 +1,4 @@
-//! Ports and addresses of a pod as a Service sees them.
+//! Resolves a Pod's ports and addresses for a Service.
 
 use k8s_openapi::api::core::v1::{Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use crate::slim::{Container, Pod};
 
 /// The Pod's port number for a Service port, or `None` if it has no port of that name.
-pub(crate) fn target(pod: &Pod, port: &ServicePort) -> Option<i32> {
+pub(crate) fn target_port(pod: &Pod, port: &ServicePort) -> Option<i32> {
     let name = match &port.target_port {
         None => return Some(port.port),
         Some(IntOrString::Int(0)) => return Some(port.port),
@@ -14,8 +14,8 @@ pub(crate) fn target(pod: &Pod, port: &ServicePort) -> Option<i32> {
         Some(IntOrString::String(name)) => name,
     };
     let spec = pod.spec.as_ref()?;
-    let sidecar = |c: &&Container| c.restart_policy.as_deref() == Some("Always");
-    let sidecars = spec.init_containers.iter().flatten().filter(sidecar);
+    let is_sidecar = |c: &&Container| c.restart_policy.as_deref() == Some("Always");
+    let sidecars = spec.init_containers.iter().flatten().filter(is_sidecar);
     let protocol = port.protocol.as_deref().unwrap_or("TCP");
     spec.containers
         .iter()
@@ -34,8 +34,8 @@ pub(crate) fn is_headless(service: &Service) -> bool {
 /// The hostname of the Pod's endpoint, if it has one.
 pub(crate) fn hostname(pod: &Pod, service: &Service) -> Option<String> {
     let spec = pod.spec.as_ref()?;
-    let same = spec.subdomain == service.metadata.name && pod.metadata.namespace == service.metadata.namespace;
-    spec.hostname.clone().filter(|h| same && !h.is_empty())
+    let in_subdomain = spec.subdomain == service.metadata.name && pod.metadata.namespace == service.metadata.namespace;
+    spec.hostname.clone().filter(|h| in_subdomain && !h.is_empty())
 }
 
 /// The pod's addresses.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
-use trireme_client::{ApiResource, Change, Informer, ObjectKey, Served};
+use trireme_client::{ApiResource, Change, Informer, ObjectKey, ServedResource};
 
 use super::vertex::Vertex;
 use crate::cluster::Cluster;
@@ -13,7 +13,7 @@ const OWNER: &str = "owner";
 /// Resources that have no owners or dependents, and change constantly.
 const IGNORED: [&str; 2] = ["events", "events.events.k8s.io"];
 
-/// The resources of a server, and an informer for each.
+/// The served resources, and an informer for each.
 #[derive(Clone)]
 pub(super) struct Graph {
     informers: Arc<BTreeMap<String, Informer<Vertex>>>,
@@ -23,7 +23,7 @@ pub(super) struct Graph {
 
 /// An object anywhere in the graph.
 #[derive(Debug, Clone)]
-pub(super) struct Found {
+pub(super) struct GraphObject {
     pub(super) resource: ApiResource,
     pub(super) object: Arc<Vertex>,
 }
@@ -34,19 +34,20 @@ pub(super) fn key_of(resource: &ApiResource, object: &ObjectKey) -> ObjectKey {
 }
 
 /// The resources that the collector watches, sorted.
-pub(super) fn followed(served: &[Served]) -> BTreeMap<String, ApiResource> {
-    let wanted =
-        |s: &&Served| s.takes(&["list", "watch", "delete"]) && !IGNORED.contains(&s.resource.group_resource().as_str());
-    served.iter().filter(wanted).map(|s| (s.resource.group_resource(), s.resource.clone())).collect()
+pub(super) fn watched_resources(served: &[ServedResource]) -> BTreeMap<String, ApiResource> {
+    let is_watched = |s: &&ServedResource| {
+        s.supports(&["list", "watch", "delete"]) && !IGNORED.contains(&s.resource.group_resource().as_str())
+    };
+    served.iter().filter(is_watched).map(|s| (s.resource.group_resource(), s.resource.clone())).collect()
 }
 
 impl Graph {
     /// A graph of these resources, which reuses the previous graph's informers.
-    pub(super) fn new(cluster: &Cluster, served: &[Served], before: Option<&Graph>) -> Self {
+    pub(super) fn new(cluster: &Cluster, served: &[ServedResource], previous: Option<&Graph>) -> Self {
         let mut informers = BTreeMap::new();
-        for (name, resource) in followed(served) {
-            let known = before.and_then(|g| g.informers.get(&name));
-            let informer = known.filter(|i| *i.resource() == resource).cloned().unwrap_or_else(|| {
+        for (name, resource) in watched_resources(served) {
+            let existing = previous.and_then(|g| g.informers.get(&name));
+            let informer = existing.filter(|i| *i.resource() == resource).cloned().unwrap_or_else(|| {
                 let uids = |object: &Vertex| object.owners.iter().map(|owner| owner.uid.clone()).collect();
                 cluster.metadata(&resource, |informer| informer.index(OWNER, uids))
             });
@@ -61,11 +62,11 @@ impl Graph {
     }
 
     /// The object of a key in the queue.
-    pub(super) fn get(&self, key: &ObjectKey) -> Option<Found> {
+    pub(super) fn get(&self, key: &ObjectKey) -> Option<GraphObject> {
         let (resource, name) = key.name.split_once('/')?;
         let informer = self.informers.get(resource)?;
         let object = informer.store().find(&key.namespace, name)?;
-        Some(Found { resource: informer.resource().clone(), object })
+        Some(GraphObject { resource: informer.resource().clone(), object })
     }
 
     /// The resource of a reference, or `None` if it is not served.
@@ -75,7 +76,7 @@ impl Graph {
     }
 
     /// The cached owner, if its UID matches.
-    pub(super) fn known_owner(&self, reference: &OwnerReference, namespace: &str) -> Option<Arc<Vertex>> {
+    pub(super) fn cached_owner(&self, reference: &OwnerReference, namespace: &str) -> Option<Arc<Vertex>> {
         let resource = self.resource_of(reference)?;
         let namespace = if resource.namespaced { namespace } else { "" };
         let store = self.informers.get(&resource.group_resource())?.store();
@@ -83,55 +84,56 @@ impl Graph {
     }
 
     /// All dependents of this owner.
-    pub(super) fn dependents(&self, uid: &str) -> Vec<Found> {
-        let of = |informer: &Informer<Vertex>| {
+    pub(super) fn dependents(&self, uid: &str) -> Vec<GraphObject> {
+        let dependents_in = |informer: &Informer<Vertex>| {
             let found = informer.store().by_index(OWNER, uid).into_iter();
-            found.map(|object| Found { resource: informer.resource().clone(), object }).collect::<Vec<_>>()
+            found.map(|object| GraphObject { resource: informer.resource().clone(), object }).collect::<Vec<_>>()
         };
-        self.informers.values().flat_map(of).collect()
+        self.informers.values().flat_map(dependents_in).collect()
     }
 
     /// The keys that an object's change affects.
-    pub(super) fn woken(&self, resource: &ApiResource, change: &Change<Vertex>) -> Vec<ObjectKey> {
+    pub(super) fn affected_keys(&self, resource: &ApiResource, change: &Change<Vertex>) -> Vec<ObjectKey> {
         let object = change.object();
-        let own = || key_of(resource, &object.key);
+        let object_key = || key_of(resource, &object.key);
         match change {
             Change::Deleted(object) => {
                 // Its dependents may have no owner left, and its owners may have been waiting for it.
-                let owned = self.dependents(&object.uid).into_iter().map(|f| key_of(&f.resource, &f.object.key));
-                owned.chain(self.owner_keys(object)).collect()
+                let dependents = self.dependents(&object.uid).into_iter().map(|f| key_of(&f.resource, &f.object.key));
+                dependents.chain(self.owner_keys(object)).collect()
             }
             Change::Updated { old, new } => {
                 let mut keys = Vec::new();
                 let deletion_state = |o: &Vertex| (o.deleting, o.foreground, o.orphan);
-                if (old.owners != new.owners || deletion_state(old) != deletion_state(new)) && self.is_interesting(new)
+                if (old.owners != new.owners || deletion_state(old) != deletion_state(new)) && self.needs_reconcile(new)
                 {
-                    keys.push(own());
+                    keys.push(object_key());
                 }
                 // A waiting owner is checked again when a dependent drops the reference or starts terminating.
                 if old.owners != new.owners || old.deleting != new.deleting {
                     keys.extend(self.owner_keys(old));
                 }
                 // When the owner starts a foreground deletion, its dependents must be deleted.
-                if !old.waits() && new.waits() {
-                    let owned = self.dependents(&new.uid);
-                    keys.extend(owned.into_iter().map(|f| key_of(&f.resource, &f.object.key)));
+                if !old.is_deleting_dependents() && new.is_deleting_dependents() {
+                    let dependents = self.dependents(&new.uid);
+                    keys.extend(dependents.into_iter().map(|f| key_of(&f.resource, &f.object.key)));
                 }
                 keys
             }
-            Change::Added(object) if self.is_interesting(object) => vec![own()],
+            Change::Added(object) if self.needs_reconcile(object) => vec![object_key()],
             Change::Added(_) => Vec::new(),
         }
     }
 
-    /// Whether it waits for the collector, or has an owner that must be checked. Most owners are cached and alive, and
-    /// queue their dependents when they are deleted.
-    fn is_interesting(&self, object: &Vertex) -> bool {
+    /// Whether the object is waiting for the collector, or has an owner that must be checked. Most owners are cached
+    /// and alive, and enqueue their dependents when they are deleted.
+    fn needs_reconcile(&self, object: &Vertex) -> bool {
         if object.deleting {
             return object.foreground || object.orphan;
         }
-        let is_alive =
-            |owner: &OwnerReference| self.known_owner(owner, &object.key.namespace).is_some_and(|owner| !owner.waits());
+        let is_alive = |owner: &OwnerReference| {
+            self.cached_owner(owner, &object.key.namespace).is_some_and(|owner| !owner.is_deleting_dependents())
+        };
         !object.owners.iter().all(is_alive)
     }
 
@@ -156,12 +158,12 @@ impl Graph {
 
 #[cfg(test)]
 mod tests {
-    use trireme_client::Discovered;
+    use trireme_client::Discovery;
 
     use super::*;
-    use crate::common::served::with_known;
+    use crate::common::discovery::merge_with_cached;
 
-    fn served(group: &str, version: &str, plural: &str) -> Served {
+    fn served(group: &str, version: &str, plural: &str) -> ServedResource {
         let resource = ApiResource {
             group: group.to_owned(),
             version: version.to_owned(),
@@ -169,25 +171,28 @@ mod tests {
             plural: plural.to_owned(),
             namespaced: true,
         };
-        Served { resource, verbs: ["list", "watch", "delete"].map(str::to_owned).into() }
+        ServedResource { resource, verbs: ["list", "watch", "delete"].map(str::to_owned).into() }
     }
 
     #[test]
-    fn a_broken_group_is_kept_and_hides_no_others() {
-        let (pods, dead) = (served("", "v1", "pods"), served("dead.io", "v1", "things"));
+    fn failed_group_keeps_its_resources_and_does_not_hide_others() {
+        let (pods, unavailable) = (served("", "v1", "pods"), served("dead.io", "v1", "things"));
         let failed = vec![("dead.io/v1".to_owned(), "503".to_owned())];
-        let names = |all: &[Served]| followed(all).into_values().map(|r| r.api_version()).collect::<Vec<_>>();
-        let found = |resources: &[&Served]| Discovered {
+        let names = |resources: &[ServedResource]| {
+            watched_resources(resources).into_values().map(|r| r.api_version()).collect::<Vec<_>>()
+        };
+        let discovered = |resources: &[&ServedResource]| Discovery {
             resources: resources.iter().map(|s| (*s).clone()).collect(),
             failed: failed.clone(),
         };
-        let known = [dead.clone(), pods.clone()];
-        let same = with_known(found(&[&pods]), &known);
-        assert_eq!(followed(&same), followed(&known), "nothing new");
-        let fresh = served("new.io", "v1", "widgets");
-        let more = with_known(found(&[&pods, &fresh, &served("dead.io", "v1beta1", "things")]), &known);
-        assert_eq!(names(&more), ["v1", "dead.io/v1", "new.io/v1"]);
-        let gone = with_known(Discovered { resources: vec![pods], failed: Vec::new() }, &known);
-        assert_eq!(names(&gone), ["v1"]);
+        let previous = [unavailable.clone(), pods.clone()];
+        let unchanged = merge_with_cached(discovered(&[&pods]), &previous);
+        assert_eq!(watched_resources(&unchanged), watched_resources(&previous), "nothing new");
+        let added = served("new.io", "v1", "widgets");
+        let extended =
+            merge_with_cached(discovered(&[&pods, &added, &served("dead.io", "v1beta1", "things")]), &previous);
+        assert_eq!(names(&extended), ["v1", "dead.io/v1", "new.io/v1"]);
+        let removed = merge_with_cached(Discovery { resources: vec![pods], failed: Vec::new() }, &previous);
+        assert_eq!(names(&removed), ["v1"]);
     }
 }

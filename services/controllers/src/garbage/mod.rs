@@ -1,7 +1,9 @@
-//! The garbage collector. It deletes objects whose owners are gone, completes foreground deletions, and orphans dependents.
+//! The garbage collector. It deletes objects whose owners are gone, completes foreground deletions, and orphans
+//! dependents.
 //!
 //! It watches the metadata of every resource, and restarts when the set of resources changes. Only the leader runs it,
-//! because owners and dependents may be in different shards, and a moving shard would have to be listed once per resource.
+//! because owners and dependents may be in different shards, and a moving shard would have to be listed once per
+//! resource.
 
 mod graph;
 mod plan;
@@ -16,53 +18,53 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 use trireme_client::{
     Action, Client, Controller, DeleteParams, Error, EventRecorder, EventType, MetaObject, Object, ObjectKey, Patch,
-    PatchParams, Preconditions, ReconcileError, Reconciler, Served, WorkQueue,
+    PatchParams, Preconditions, ReconcileError, Reconciler, ServedResource, WorkQueue,
 };
 
 use crate::cluster::Cluster;
-use crate::common::served;
-use graph::{Found, Graph, followed, key_of};
-use plan::{Owner, Step};
+use crate::common::discovery;
+use graph::{Graph, GraphObject, key_of, watched_resources};
+use plan::{OwnerState, Step};
 use vertex::Vertex;
 
 const NAME: &str = "garbage-collector";
 /// The discovery interval.
-const DISCOVERY: Duration = Duration::from_secs(30);
-/// How long to wait for a resource that cannot be listed, because its server is down or its conversion fails. As
+const DISCOVERY_INTERVAL: Duration = Duration::from_secs(30);
+/// How long to wait for a resource that cannot be listed, because its server is down or its conversion fails. Matches
 /// upstream.
-const TIMEOUT: Duration = Duration::from_secs(30);
-/// The same after a restart with warm informers. A new resource may be gone or broken already, and must not delay other
-/// garbage.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+/// The sync timeout after a restart with warm informers. A new resource may already be removed or broken, and must not
+/// delay the collection of other objects.
 const RESYNC_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
     let events = cluster.events("garbage-collector-controller");
     let mut graph: Option<Graph> = None;
-    let mut served = served::first(&cluster.client, "garbage collector").await.resources;
+    let mut served = discovery::discover_with_retry(&cluster.client, "garbage collector").await.resources;
     loop {
         let next = Graph::new(&cluster, &served, graph.as_ref());
-        let timeout = if graph.is_none() { TIMEOUT } else { RESYNC_TIMEOUT };
+        let timeout = if graph.is_none() { SYNC_TIMEOUT } else { RESYNC_TIMEOUT };
         let (controller, collector) = controller(&cluster, &next, &events, timeout);
         graph = Some(next);
         tokio::select! {
             () = controller.run(workers, collector) => {}
-            others = changed(&cluster.client, &served) => {
+            resources = wait_for_discovery_change(&cluster.client, &served) => {
                 tracing::info!("the served resources have changed; restarting the garbage collector");
-                served = others;
+                served = resources;
             }
         }
     }
 }
 
 /// Waits until the served resources differ from these, and returns them.
-async fn changed(client: &Client, served: &[Served]) -> Vec<Served> {
+async fn wait_for_discovery_change(client: &Client, served: &[ServedResource]) -> Vec<ServedResource> {
     loop {
-        tokio::time::sleep(DISCOVERY).await;
+        tokio::time::sleep(DISCOVERY_INTERVAL).await;
         if let Ok(found) = client.discover().await {
-            let now = served::with_known(found, served);
-            if followed(&now) != followed(served) {
-                return now;
+            let current = discovery::merge_with_cached(found, served);
+            if watched_resources(&current) != watched_resources(served) {
+                return current;
             }
         }
     }
@@ -74,10 +76,10 @@ fn controller(
     events: &EventRecorder,
     timeout: Duration,
 ) -> (Controller, Arc<dyn Reconciler>) {
-    let mut controller = cluster.leading(NAME).sync_timeout(timeout);
+    let mut controller = cluster.leader_controller(NAME).sync_timeout(timeout);
     for informer in graph.informers() {
         let (graph, resource) = (graph.clone(), informer.resource().clone());
-        controller = controller.watch_changes(informer, move |change| graph.woken(&resource, change));
+        controller = controller.watch_changes(informer, move |change| graph.affected_keys(&resource, change));
     }
     let collector = Collector {
         client: cluster.client.clone(),
@@ -112,42 +114,45 @@ impl Reconciler for Collector {
 impl Collector {
     async fn reconcile_terminating(
         &self,
-        item: &Found,
-        dependents: &[Found],
+        item: &GraphObject,
+        dependents: &[GraphObject],
         step: Step,
     ) -> Result<Action, ReconcileError> {
         match step {
             Step::Foreground(blocking) => {
                 for at in blocking {
                     let dependent = &dependents[at];
-                    if !dependent.object.waits() && !dependent.object.deleting {
-                        self.queue
-                            .add(key_of(&dependent.resource, &dependent.object.key), trireme_client::Wakes::default());
+                    if !dependent.object.is_deleting_dependents() && !dependent.object.deleting {
+                        self.queue.add(
+                            key_of(&dependent.resource, &dependent.object.key),
+                            trireme_client::Triggers::default(),
+                        );
                     }
                 }
-                // The deletion of the last one queues it again.
+                // The owner is requeued when its last blocking dependent is deleted.
                 Ok(Action::Done)
             }
-            Step::Orphan(all) => {
+            Step::Orphan(indexes) => {
                 let owner = [item.object.uid.to_string()];
-                let results = join_all(all.iter().map(|at| self.disown(&dependents[*at], &owner))).await;
+                let results = join_all(indexes.iter().map(|at| self.remove_owners(&dependents[*at], &owner))).await;
                 results.into_iter().collect::<Result<Vec<()>, _>>()?;
                 // Check again once the informers have seen them released.
                 Ok(Action::RequeueAfter(Duration::from_millis(1)))
             }
-            Step::Finish(finalizer) => self.finish(item, finalizer).await,
+            Step::RemoveFinalizer(finalizer) => self.remove_finalizer(item, finalizer).await,
             _ => Ok(Action::Done),
         }
     }
 
-    async fn reconcile_live(&self, item: &Found) -> Result<Action, ReconcileError> {
-        let mut found = Vec::new();
+    async fn reconcile_live(&self, item: &GraphObject) -> Result<Action, ReconcileError> {
+        let mut owner_states = Vec::new();
         for reference in &item.object.owners {
-            found.push(self.look_up(item, reference).await?);
+            owner_states.push(self.owner_state(item, reference).await?);
         }
-        let waiting: Vec<bool> = self.graph.dependents(&item.object.uid).iter().map(|d| d.object.waits()).collect();
-        match plan::plan_live(&item.object, &found, &waiting) {
-            Step::Disown(uids) => self.disown(item, &uids).await?,
+        let waiting: Vec<bool> =
+            self.graph.dependents(&item.object.uid).iter().map(|d| d.object.is_deleting_dependents()).collect();
+        match plan::plan_live(&item.object, &owner_states, &waiting) {
+            Step::RemoveOwners(uids) => self.remove_owners(item, &uids).await?,
             Step::Delete { propagation, unblock } => {
                 if unblock {
                     self.unblock(item).await?;
@@ -173,21 +178,22 @@ impl Collector {
         Ok(Action::Done)
     }
 
-    fn api(&self, item: &Found) -> trireme_client::Api<MetaObject> {
+    fn api(&self, item: &GraphObject) -> trireme_client::Api<MetaObject> {
         self.client.metadata(&item.resource, &item.object.key.namespace)
     }
 
     /// Looks an owner up in the cache, and confirms a missing one with the API server.
-    async fn look_up(&self, item: &Found, reference: &OwnerReference) -> Result<Owner, Error> {
-        let state = |owner: &Vertex| if owner.waits() { Owner::Waiting } else { Owner::Solid };
+    async fn owner_state(&self, item: &GraphObject, reference: &OwnerReference) -> Result<OwnerState, Error> {
+        let state =
+            |owner: &Vertex| if owner.is_deleting_dependents() { OwnerState::Waiting } else { OwnerState::Solid };
         let namespace = item.object.key.namespace.as_str();
-        if let Some(owner) = self.graph.known_owner(reference, namespace) {
+        if let Some(owner) = self.graph.cached_owner(reference, namespace) {
             return Ok(state(&owner));
         }
-        let Some(resource) = self.graph.resource_of(reference) else { return Ok(Owner::Unknown) };
+        let Some(resource) = self.graph.resource_of(reference) else { return Ok(OwnerState::Unknown) };
         if resource.namespaced && namespace.is_empty() {
             // A cluster-scoped object cannot have a namespaced owner, so the reference cannot be resolved.
-            return Ok(Owner::Unknown);
+            return Ok(OwnerState::Unknown);
         }
         let namespace = if resource.namespaced { namespace } else { "" };
         let owner = self.client.metadata(resource, namespace).get_opt(&reference.name).await?;
@@ -197,15 +203,15 @@ impl Collector {
                 if resource.namespaced && self.graph.is_in_other_namespace(reference) {
                     self.report_invalid_namespace(item, reference, namespace);
                 }
-                Ok(Owner::Absent)
+                Ok(OwnerState::Absent)
             }
         }
     }
 
     /// Reports an owner reference that crosses namespaces, and so is invalid.
-    fn report_invalid_namespace(&self, item: &Found, reference: &OwnerReference, namespace: &str) {
+    fn report_invalid_namespace(&self, item: &GraphObject, reference: &OwnerReference, namespace: &str) {
         let Vertex { key, uid, .. } = &*item.object;
-        let about = ObjectReference {
+        let involved = ObjectReference {
             api_version: Some(item.resource.api_version()),
             kind: Some(item.resource.kind.clone()),
             namespace: Some(key.namespace.clone()).filter(|namespace| !namespace.is_empty()),
@@ -214,25 +220,25 @@ impl Collector {
             ..ObjectReference::default()
         };
         let OwnerReference { api_version, kind, name, uid, .. } = reference;
-        let text = format!(
+        let message = format!(
             "ownerRef [{api_version}/{kind}, namespace: {namespace}, name: {name}, uid: {uid}] does not exist in namespace {namespace:?}"
         );
-        self.events.event_for(about, EventType::Warning, "OwnerRefInvalidNamespace", text);
+        self.events.event_for(involved, EventType::Warning, "OwnerRefInvalidNamespace", message);
     }
 
     /// Removes owners from an object's references.
-    async fn disown(&self, item: &Found, uids: &[String]) -> Result<(), Error> {
+    async fn remove_owners(&self, item: &GraphObject, uids: &[String]) -> Result<(), Error> {
         let rest: Vec<_> = item.object.owners.iter().filter(|r| !uids.contains(&r.uid)).cloned().collect();
         self.patch_owners(item, rest).await
     }
 
-    async fn unblock(&self, item: &Found) -> Result<(), Error> {
-        let mut all = item.object.owners.to_vec();
-        all.iter_mut().for_each(|r| r.block_owner_deletion = Some(false));
-        self.patch_owners(item, all).await
+    async fn unblock(&self, item: &GraphObject) -> Result<(), Error> {
+        let mut owners = item.object.owners.to_vec();
+        owners.iter_mut().for_each(|r| r.block_owner_deletion = Some(false));
+        self.patch_owners(item, owners).await
     }
 
-    async fn patch_owners(&self, item: &Found, owners: Vec<OwnerReference>) -> Result<(), Error> {
+    async fn patch_owners(&self, item: &GraphObject, owners: Vec<OwnerReference>) -> Result<(), Error> {
         let owners = if owners.is_empty() { Value::Null } else { json!(owners) };
         // The whole list is replaced, so the write is conditional on the version.
         let Vertex { key, uid, version, .. } = &*item.object;
@@ -243,19 +249,19 @@ impl Collector {
         }
     }
 
-    async fn finish(&self, item: &Found, finalizer: &str) -> Result<Action, ReconcileError> {
+    async fn remove_finalizer(&self, item: &GraphObject, finalizer: &str) -> Result<Action, ReconcileError> {
         let name = &item.object.key.name;
         let api = self.api(item);
         // It may have new dependents, so read it again before releasing it.
-        let Some(fresh) = api.get_opt(name).await? else { return Ok(Action::Done) };
-        let finalizers = fresh.metadata.finalizers.as_deref().unwrap_or_default();
+        let Some(live) = api.get_opt(name).await? else { return Ok(Action::Done) };
+        let finalizers = live.metadata.finalizers.as_deref().unwrap_or_default();
         let rest: Vec<_> = finalizers.iter().filter(|f| *f != finalizer).collect();
-        if *fresh.uid() != *item.object.uid || rest.len() == finalizers.len() {
+        if *live.uid() != *item.object.uid || rest.len() == finalizers.len() {
             return Ok(Action::Done);
         }
         let rest = if rest.is_empty() { Value::Null } else { json!(rest) };
         let patch = json!({"metadata": {
-            "uid": fresh.metadata.uid, "resourceVersion": fresh.metadata.resource_version, "finalizers": rest,
+            "uid": live.metadata.uid, "resourceVersion": live.metadata.resource_version, "finalizers": rest,
         }});
         match api.patch(name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Err(error) if error.is_not_found() => Ok(Action::Done),

@@ -1,15 +1,15 @@
-//! Decides an object's fate from the state of its owners and dependents. No I/O.
+//! Decides the next step for an object from the state of its owners and dependents. No I/O.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use trireme_client::Propagation;
 use trireme_machinery::meta::{FOREGROUND, ORPHAN};
 
-use super::graph::Found;
+use super::graph::GraphObject;
 use super::vertex::Vertex;
 
 /// The state of an owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Owner {
+pub(super) enum OwnerState {
     /// It exists.
     Solid,
     /// It does not exist (any more).
@@ -25,24 +25,24 @@ pub(super) enum Owner {
 pub(super) enum Step {
     Nothing,
     /// Remove the owners with these UIDs from its references.
-    Disown(Vec<String>),
+    RemoveOwners(Vec<String>),
     /// Delete it. In a cycle of waiting owners, first make its references non-blocking.
     Delete {
         propagation: Propagation,
         unblock: bool,
     },
     /// Remove this finalizer, whose work is done.
-    Finish(&'static str),
+    RemoveFinalizer(&'static str),
     /// These dependents must be deleted or released first.
     Foreground(Vec<usize>),
     Orphan(Vec<usize>),
 }
 
 /// Plans for a terminating object, by its finalizers.
-pub(super) fn plan_terminating(object: &Vertex, dependents: &[Found]) -> Step {
+pub(super) fn plan_terminating(object: &Vertex, dependents: &[GraphObject]) -> Step {
     if object.orphan {
-        let all: Vec<usize> = (0..dependents.len()).collect();
-        return if all.is_empty() { Step::Finish(ORPHAN) } else { Step::Orphan(all) };
+        let indexes: Vec<usize> = (0..dependents.len()).collect();
+        return if indexes.is_empty() { Step::RemoveFinalizer(ORPHAN) } else { Step::Orphan(indexes) };
     }
     if !object.foreground {
         return Step::Nothing;
@@ -50,25 +50,25 @@ pub(super) fn plan_terminating(object: &Vertex, dependents: &[Found]) -> Step {
     let blocks = |r: &OwnerReference| *r.uid == *object.uid && r.block_owner_deletion == Some(true);
     let blocking: Vec<usize> =
         (0..dependents.len()).filter(|at| dependents[*at].object.owners.iter().any(blocks)).collect();
-    if blocking.is_empty() { Step::Finish(FOREGROUND) } else { Step::Foreground(blocking) }
+    if blocking.is_empty() { Step::RemoveFinalizer(FOREGROUND) } else { Step::Foreground(blocking) }
 }
 
-/// Plans for an object with owners. `found` is in the order of its references, and `dependents` has, for each
-/// dependent, whether that waits for its own.
-pub(super) fn plan_live(object: &Vertex, found: &[Owner], dependents: &[bool]) -> Step {
-    let uids = |wanted: &[Owner]| -> Vec<String> {
-        let pairs = object.owners.iter().zip(found);
-        pairs.filter(|(_, owner)| wanted.contains(owner)).map(|(r, _)| r.uid.clone()).collect()
+/// Plans for an object with owners. `owner_states` is in the order of its references, and `dependents_waiting` says,
+/// for each dependent, whether it is waiting for its own dependents.
+pub(super) fn plan_live(object: &Vertex, owner_states: &[OwnerState], dependents_waiting: &[bool]) -> Step {
+    let uids = |states: &[OwnerState]| -> Vec<String> {
+        let pairs = object.owners.iter().zip(owner_states);
+        pairs.filter(|(_, owner)| states.contains(owner)).map(|(r, _)| r.uid.clone()).collect()
     };
-    if found.is_empty() || found.contains(&Owner::Unknown) {
+    if owner_states.is_empty() || owner_states.contains(&OwnerState::Unknown) {
         return Step::Nothing;
     }
-    if found.contains(&Owner::Solid) {
-        let rest = uids(&[Owner::Absent, Owner::Waiting]);
-        return if rest.is_empty() { Step::Nothing } else { Step::Disown(rest) };
+    if owner_states.contains(&OwnerState::Solid) {
+        let stale = uids(&[OwnerState::Absent, OwnerState::Waiting]);
+        return if stale.is_empty() { Step::Nothing } else { Step::RemoveOwners(stale) };
     }
-    if found.contains(&Owner::Waiting) && !dependents.is_empty() {
-        return Step::Delete { propagation: Propagation::Foreground, unblock: dependents.contains(&true) };
+    if owner_states.contains(&OwnerState::Waiting) && !dependents_waiting.is_empty() {
+        return Step::Delete { propagation: Propagation::Foreground, unblock: dependents_waiting.contains(&true) };
     }
     let propagation = if object.orphan {
         Propagation::Orphan
@@ -97,7 +97,7 @@ mod tests {
         object(json!({"name": "x", "uid": "x", "ownerReferences": refs}))
     }
 
-    fn dependent(block: bool) -> Found {
+    fn dependent(block: bool) -> GraphObject {
         let meta = json!({"name": "d", "uid": "d", "ownerReferences":
             [{"apiVersion": "v1", "kind": "ConfigMap", "name": "o", "uid": "o", "blockOwnerDeletion": block}]});
         let resource = ApiResource {
@@ -107,26 +107,29 @@ mod tests {
             plural: "configmaps".into(),
             namespaced: true,
         };
-        Found { resource, object: Arc::new(object(meta)) }
+        GraphObject { resource, object: Arc::new(object(meta)) }
     }
 
     #[test]
     fn an_object_without_existing_owners_is_deleted() {
         let delete = |propagation| Step::Delete { propagation, unblock: false };
-        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Absent], &[]), delete(Propagation::Background));
-        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Waiting], &[]), delete(Propagation::Background));
-        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Waiting], &[false]), delete(Propagation::Foreground));
+        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Absent], &[]), delete(Propagation::Background));
+        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Waiting], &[]), delete(Propagation::Background));
+        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Waiting], &[false]), delete(Propagation::Foreground));
         assert_eq!(
-            plan_live(&owned(&["a"]), &[Owner::Waiting], &[true]),
+            plan_live(&owned(&["a"]), &[OwnerState::Waiting], &[true]),
             Step::Delete { propagation: Propagation::Foreground, unblock: true }
         );
     }
 
     #[test]
-    fn one_owner_that_exists_keeps_it() {
-        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Solid], &[]), Step::Nothing);
-        assert_eq!(plan_live(&owned(&["a", "b"]), &[Owner::Solid, Owner::Absent], &[]), Step::Disown(vec!["b".into()]));
-        assert_eq!(plan_live(&owned(&["a"]), &[Owner::Unknown], &[]), Step::Nothing);
+    fn object_with_an_existing_owner_is_not_deleted() {
+        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Solid], &[]), Step::Nothing);
+        assert_eq!(
+            plan_live(&owned(&["a", "b"]), &[OwnerState::Solid, OwnerState::Absent], &[]),
+            Step::RemoveOwners(vec!["b".into()])
+        );
+        assert_eq!(plan_live(&owned(&["a"]), &[OwnerState::Unknown], &[]), Step::Nothing);
     }
 
     #[test]
@@ -135,7 +138,7 @@ mod tests {
             json!({"name": "o", "uid": "o", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [FOREGROUND]}),
         );
         assert_eq!(plan_terminating(&owner, &[dependent(false), dependent(true)]), Step::Foreground(vec![1]));
-        assert_eq!(plan_terminating(&owner, &[dependent(false)]), Step::Finish(FOREGROUND));
+        assert_eq!(plan_terminating(&owner, &[dependent(false)]), Step::RemoveFinalizer(FOREGROUND));
     }
 
     #[test]
@@ -144,6 +147,6 @@ mod tests {
             json!({"name": "o", "uid": "o", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [ORPHAN]}),
         );
         assert_eq!(plan_terminating(&owner, &[dependent(true)]), Step::Orphan(vec![0]));
-        assert_eq!(plan_terminating(&owner, &[]), Step::Finish(ORPHAN));
+        assert_eq!(plan_terminating(&owner, &[]), Step::RemoveFinalizer(ORPHAN));
     }
 }

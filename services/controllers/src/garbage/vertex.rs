@@ -2,7 +2,7 @@
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde::Deserialize;
-use trireme_client::{Kept, MetaObject, ObjectKey, parse_revision};
+use trireme_client::{Cacheable, MetaObject, ObjectKey, parse_revision};
 use trireme_machinery::meta::{FOREGROUND, ORPHAN};
 use trireme_machinery::shard::Identity;
 
@@ -26,7 +26,7 @@ pub(super) struct Vertex {
 
 impl Vertex {
     /// Whether it waits for its dependents to be deleted.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn is_deleting_dependents(&self) -> bool {
         self.deleting && self.foreground
     }
 }
@@ -46,7 +46,7 @@ impl From<MetaObject> for Vertex {
     }
 }
 
-impl Kept for Vertex {
+impl Cacheable for Vertex {
     fn identity(&self) -> Identity<'_> {
         Identity { namespace: &self.key.namespace, name: &self.key.name, uid: &self.uid }
     }

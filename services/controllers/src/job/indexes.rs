@@ -20,11 +20,11 @@ impl Indexes {
         let mut ranges: Vec<_> = ranges.collect();
         ranges.sort_unstable();
         ranges.dedup_by(|next, previous| {
-            let touches = next.0 - 1 <= previous.1;
-            if touches {
+            let is_adjacent = next.0 - 1 <= previous.1;
+            if is_adjacent {
                 previous.1 = previous.1.max(next.1);
             }
-            touches
+            is_adjacent
         });
         Self(ranges)
     }

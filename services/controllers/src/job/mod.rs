@@ -26,61 +26,61 @@ use trireme_machinery::labels::Selector;
 
 use crate::cluster::{Cluster, candidate_pods};
 use crate::common::effects::ignore_not_found;
-use crate::common::podmaker::PodMaker;
+use crate::common::pod_control::PodControl;
 use crate::common::{adopt, owner, selector};
 use crate::slim::Pod;
-pub(crate) use outcome::finished;
+pub(crate) use outcome::finished_condition;
 
-/// The most Pods that one reconcile creates, deletes or counts.
+/// The maximum number of Pods that one reconcile creates, deletes or counts.
 const MAX_BATCH: usize = 500;
 
 struct Jobs {
-    maker: PodMaker,
+    pod_control: PodControl,
     jobs: Store<Job>,
     pods: Store<Pod>,
     clock: Clock,
 }
 
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let maker = PodMaker { client: cluster.client.clone(), events: cluster.events("job-controller") };
+    let pod_control = PodControl { client: cluster.client.clone(), events: cluster.events("job-controller") };
     let (jobs, pods) = (cluster.jobs(), cluster.pods());
     let owners = jobs.store();
     let controller = cluster
         .controller("job")
         .watch(&jobs, |job| vec![job.key()])
-        .watch(&pods, move |pod| owner::concerned(pod, &owners, pod_selector));
-    (controller, Arc::new(Jobs { maker, jobs: jobs.store(), pods: pods.store(), clock: cluster.clock.clone() }))
+        .watch(&pods, move |pod| owner::affected_keys(pod, &owners, pod_selector));
+    (controller, Arc::new(Jobs { pod_control, jobs: jobs.store(), pods: pods.store(), clock: cluster.clock.clone() }))
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Jobs {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
-        let cached = self.jobs.get(key).filter(|job| !is_managed_externally(job) && finished(job).is_none());
+        let cached = self.jobs.get(key).filter(|job| !is_managed_externally(job) && finished_condition(job).is_none());
         let Some(job @ Job { spec: Some(spec), .. }) = cached.as_deref() else { return Ok(Action::Done) };
-        let client = &self.maker.client;
-        let sorted = owner::sort(job, &pod_selector(job), candidate_pods(&self.pods, job));
-        let pods = adopt::settle_with_finalizer(client, job, sorted, Some(pod::FINALIZER)).await?;
+        let client = &self.pod_control.client;
+        let classified = owner::classify(job, &pod_selector(job), candidate_pods(&self.pods, job));
+        let pods = adopt::claim_with_finalizer(client, job, classified, Some(pod::FINALIZER)).await?;
 
         let plan = plan::plan(job, spec, &pods, self.clock.now_seconds());
         if job.status.as_ref() != Some(&plan.status) {
             let updated = Job { status: Some(plan.status), ..job.clone() };
             client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
         }
-        plan.events.iter().for_each(|event| event.record(&self.maker.events, job));
+        plan.events.iter().for_each(|event| event.record(&self.pod_control.events, job));
         join_all(plan.release.iter().map(|pod| release(client, pod))).await.into_iter().collect::<Result<(), _>>()?;
-        self.maker.delete(job, &plan.delete).await?;
-        let is_wanted = || {
-            self.jobs
-                .get(key)
-                .is_some_and(|now| now.uid() == job.uid() && now.metadata.generation == job.metadata.generation)
+        self.pod_control.delete(job, &plan.delete).await?;
+        let should_continue = || {
+            self.jobs.get(key).is_some_and(|latest| {
+                latest.uid() == job.uid() && latest.metadata.generation == job.metadata.generation
+            })
         };
-        self.maker.create(job, plan.create.len(), is_wanted, |n| plan.create[n].build(job, spec)).await?;
+        self.pod_control.create(job, plan.create.len(), should_continue, |n| plan.create[n].build(job, spec)).await?;
         Ok(plan.requeue.map_or(Action::Done, Action::RequeueAfter))
     }
 }
 
 fn pod_selector(job: &Job) -> Selector {
-    job.spec.as_ref().and_then(|spec| spec.selector.as_ref()).map_or_else(Selector::nothing, selector::of)
+    job.spec.as_ref().and_then(|spec| spec.selector.as_ref()).map_or_else(Selector::nothing, selector::from_typed)
 }
 
 fn is_managed_externally(job: &Job) -> bool {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::batch::v1::Job;
 use trireme_client::{Action, Change, Client, Controller, Object, ObjectKey, ReconcileError, Reconciler, Store};
 
-use super::{finished, is_managed_externally, pod, release};
+use super::{finished_condition, is_managed_externally, pod, release};
 use crate::cluster::{Cluster, POD_CONTROLLER};
 use crate::common::owner;
 use crate::slim::Pod;
@@ -24,15 +24,17 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         .controller("job-orphans")
         .watch(&pods, move |pod| on_pod.is_orphan(pod).then(|| pod.key()).into_iter().collect())
         .depends_on(&jobs, move |change| match change {
-            Change::Deleted(job) => on_job.left_by(job),
-            Change::Updated { old, new } if old.uid() != new.uid() || finished(new).is_some() => on_job.left_by(old),
+            Change::Deleted(job) => on_job.tracked_pod_keys(job),
+            Change::Updated { old, new } if old.uid() != new.uid() || finished_condition(new).is_some() => {
+                on_job.tracked_pod_keys(old)
+            }
             _ => Vec::new(),
         });
     (controller, orphans)
 }
 
 impl Orphans {
-    fn left_by(&self, job: &Job) -> Vec<ObjectKey> {
+    fn tracked_pod_keys(&self, job: &Job) -> Vec<ObjectKey> {
         self.pods
             .by_index(POD_CONTROLLER, job.uid())
             .iter()
@@ -51,7 +53,8 @@ impl Orphans {
 }
 
 fn will_count(job: &Job, pod: &Pod) -> bool {
-    owner::is_controlled_by(&pod.metadata, job.uid()) && (is_managed_externally(job) || finished(job).is_none())
+    owner::is_controlled_by(&pod.metadata, job.uid())
+        && (is_managed_externally(job) || finished_condition(job).is_none())
 }
 
 #[async_trait::async_trait]

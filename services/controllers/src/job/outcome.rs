@@ -75,7 +75,7 @@ pub(super) fn condition<'a>(status: &'a JobStatus, kind: &str) -> Option<&'a Job
 }
 
 /// The `Complete` or `Failed` condition of a finished Job.
-pub(crate) fn finished(job: &Job) -> Option<&JobCondition> {
+pub(crate) fn finished_condition(job: &Job) -> Option<&JobCondition> {
     let status = job.status.as_ref()?;
     condition(status, "Complete").or_else(|| condition(status, "Failed"))
 }

@@ -42,7 +42,7 @@ pub(super) fn plan(job: &Job, spec: &JobSpec, pods: &[Arc<Pod>], now: Timestamp)
     let started = (!suspended).then(|| plan.status.start_time.get_or_insert(Time(now)).0);
     let deadline = started.zip(spec.active_deadline_seconds).map(|(start, seconds)| remaining(start, seconds, now));
     let outcome = outcome::decide(&progress, &before, deadline == Some(None));
-    plan.release = tracking::account(&progress, outcome.as_ref(), job.is_deleting(), &mut plan.status);
+    plan.release = tracking::count_finished(&progress, outcome.as_ref(), job.is_deleting(), &mut plan.status);
     if let Some(outcome) = outcome {
         plan.finish(&progress, &outcome, now);
     } else if !job.is_deleting() {
@@ -55,11 +55,11 @@ pub(super) fn plan(job: &Job, spec: &JobSpec, pods: &[Arc<Pod>], now: Timestamp)
 
 impl Plan {
     fn scale(&mut self, progress: &Progress<'_>, now: Timestamp) {
-        self.delete = scale::surplus(progress, now);
+        self.delete = scale::pods_to_delete(progress, now);
         // A Pod that the controller itself removes is not a failure.
         self.release.extend(self.delete.iter().filter(|pod| pod::is_tracked(pod)).cloned());
         if self.delete.is_empty() {
-            (self.create, self.requeue) = scale::missing(progress, now);
+            (self.create, self.requeue) = scale::pods_to_create(progress, now);
         }
     }
 

@@ -5,17 +5,17 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec};
 use k8s_openapi::api::core::v1::{self, EnvVar, EnvVarSource, ObjectFieldSelector};
 use trireme_client::Object;
 
-use crate::common::{conditions, names, podmaker, pods};
+use crate::common::{conditions, names, pod_control, pods};
 use crate::slim::Pod;
 
 /// Keeps a Pod in the API until its Job has counted it.
 pub(super) const FINALIZER: &str = "batch.kubernetes.io/job-tracking";
-const INDEX: &str = "batch.kubernetes.io/job-completion-index";
-const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
+const COMPLETION_INDEX: &str = "batch.kubernetes.io/job-completion-index";
+const INDEX_ENV_VAR: &str = "JOB_COMPLETION_INDEX";
 const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
 const IGNORED_FAILURES: &str = "batch.kubernetes.io/job-index-ignored-failure-count";
 /// The longest prefix that a generated name keeps.
-const MAX_PREFIX: usize = 58;
+const MAX_PREFIX_LEN: usize = 58;
 
 /// A Pod to create.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,11 +28,11 @@ pub(super) struct Attempt {
 }
 
 impl Attempt {
-    /// The attempt that an existing Pod is. An index outside the Job's range is `None`.
+    /// Reads the attempt from an existing Pod's annotations. An index outside the Job's range is `None`.
     pub(super) fn of(spec: &JobSpec, pod: &Pod) -> Self {
         let number = |name| pod.metadata.annotations.as_ref()?.get(name)?.parse::<i32>().ok().filter(|n| *n >= 0);
         Self {
-            index: number(INDEX).filter(|index| is_indexed(spec) && Some(*index) < spec.completions),
+            index: number(COMPLETION_INDEX).filter(|index| is_indexed(spec) && Some(*index) < spec.completions),
             failures: number(FAILURES).unwrap_or(0),
             ignored: number(IGNORED_FAILURES).unwrap_or(0),
         }
@@ -43,19 +43,19 @@ impl Attempt {
     }
 
     pub(super) fn build(self, job: &Job, spec: &JobSpec) -> v1::Pod {
-        let mut pod = podmaker::from_template(&spec.template, job);
+        let mut pod = pod_control::from_template(&spec.template, job);
         let finalizers = pod.metadata.finalizers.get_or_insert_default();
         finalizers.retain(|finalizer| finalizer != FINALIZER);
         finalizers.push(FINALIZER.to_owned());
         let Some(index) = self.index else { return pod };
 
         let (name, suffix) = (job.key().name, format!("-{index}-"));
-        let prefix = format!("{name:.*}{suffix}", MAX_PREFIX - suffix.len());
+        let prefix = format!("{name:.*}{suffix}", MAX_PREFIX_LEN - suffix.len());
         pod.metadata.name = Some(names::generate(&prefix));
         pod.metadata.generate_name = Some(prefix);
-        pod.metadata.labels.get_or_insert_default().insert(INDEX.to_owned(), index.to_string());
+        pod.metadata.labels.get_or_insert_default().insert(COMPLETION_INDEX.to_owned(), index.to_string());
         let annotations = [
-            (INDEX, index, true),
+            (COMPLETION_INDEX, index, true),
             (FAILURES, self.failures, spec.backoff_limit_per_index.is_some()),
             (IGNORED_FAILURES, self.ignored, self.ignored > 0),
         ];
@@ -71,11 +71,13 @@ impl Attempt {
 
 fn expose_index(container: &mut v1::Container) {
     let variables = container.env.get_or_insert_default();
-    if variables.iter().all(|variable| variable.name != INDEX_VARIABLE) {
-        let field_ref =
-            Some(ObjectFieldSelector { field_path: format!("metadata.labels['{INDEX}']"), api_version: None });
+    if variables.iter().all(|variable| variable.name != INDEX_ENV_VAR) {
+        let field_ref = Some(ObjectFieldSelector {
+            field_path: format!("metadata.labels['{COMPLETION_INDEX}']"),
+            api_version: None,
+        });
         let value_from = Some(EnvVarSource { field_ref, ..EnvVarSource::default() });
-        variables.push(EnvVar { name: INDEX_VARIABLE.to_owned(), value: None, value_from });
+        variables.push(EnvVar { name: INDEX_ENV_VAR.to_owned(), value: None, value_from });
     }
 }
 
@@ -100,15 +102,15 @@ pub(super) fn has_failed(spec: &JobSpec, pod: &Pod) -> bool {
     pods::phase(pod) == "Failed" || (pods::is_terminating(pod) && !waits_for_termination(spec))
 }
 
-/// When a Pod finished, from the best evidence that it has.
+/// When a Pod finished, from the best timestamp available.
 pub(super) fn finished_at(pod: &Pod) -> Timestamp {
     let meta = &pod.metadata;
-    let exits: Option<Vec<_>> =
+    let exit_times: Option<Vec<_>> =
         pod.container_statuses().map(|status| Some(status.terminated()?.finished_at.as_ref()?.0)).collect();
     let unready =
         || Some(conditions::of_pod(pod, "Ready").filter(|c| c.status == "False")?.last_transition_time.as_ref()?.0);
     let grace = SignedDuration::from_secs(meta.deletion_grace_period_seconds.unwrap_or(0));
     let deleted = || meta.deletion_timestamp.as_ref()?.0.checked_sub(grace).ok();
     let created = meta.creation_timestamp.as_ref().map(|time| time.0);
-    exits.into_iter().flatten().max().or_else(unready).or_else(deleted).or(created).unwrap_or_default()
+    exit_times.into_iter().flatten().max().or_else(unready).or_else(deleted).or(created).unwrap_or_default()
 }

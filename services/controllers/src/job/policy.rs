@@ -7,7 +7,7 @@ use super::indexes::Indexes;
 use crate::common::conditions;
 use crate::slim::Pod;
 
-/// What a failed Pod means for its Job.
+/// The action that the failure policy prescribes for a failed Pod.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OnFailure {
     Count,
@@ -20,7 +20,7 @@ pub(super) enum OnFailure {
 /// Applies the first rule that matches a failed Pod.
 pub(super) fn on_failure(spec: &JobSpec, pod: &Pod) -> OnFailure {
     let mut rules = spec.pod_failure_policy.iter().flat_map(|policy| &policy.rules).enumerate();
-    match rules.find_map(|(index, rule)| Some((rule.action.as_str(), matched(rule, pod)?, index))) {
+    match rules.find_map(|(index, rule)| Some((rule.action.as_str(), match_rule(rule, pod)?, index))) {
         Some(("Ignore", ..)) => OnFailure::Ignore,
         Some(("FailIndex", ..)) => OnFailure::FailIndex,
         Some(("FailJob", cause, index)) => {
@@ -31,12 +31,12 @@ pub(super) fn on_failure(spec: &JobSpec, pod: &Pod) -> OnFailure {
 }
 
 /// Describes how the Pod matches the rule.
-fn matched(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
+fn match_rule(rule: &PodFailurePolicyRule, pod: &Pod) -> Option<String> {
     if let Some(codes) = &rule.on_exit_codes {
         return pod.container_statuses().find_map(|container| {
             let (name, code) = (&container.name, container.terminated()?.exit_code);
             let matches = code != 0
-                && codes.container_name.as_ref().is_none_or(|wanted| wanted == name)
+                && codes.container_name.as_ref().is_none_or(|expected| expected == name)
                 && codes.values.contains(&code) == (codes.operator == "In");
             matches.then(|| format!("Container {name} for pod {} failed with exit code {code}", pod.key()))
         });

@@ -1,4 +1,4 @@
-//! How far a Job is: its status combined with the Pods that the status does not include yet.
+//! A Job's progress: its status combined with the Pods that the status does not include yet.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub(super) struct Progress<'a> {
     pub(super) failed: i32,
     pub(super) succeeded_indexes: Indexes,
     pub(super) failed_indexes: Indexes,
-    /// With `backoffLimitPerIndex`, the last failed Pod of each index that awaits a replacement. It holds the index's failure
-    /// count, so it keeps its finalizer until then.
+    /// With `backoffLimitPerIndex`, the last failed Pod of each index that awaits a replacement. It holds the index's
+    /// failure count, so it keeps its finalizer until then.
     pub(super) awaiting_retry: BTreeMap<i32, &'a Pod>,
     /// The UIDs in `status.uncountedTerminatedPods`.
     pub(super) uncounted: HashSet<&'a str>,
@@ -36,7 +36,7 @@ impl<'a> Progress<'a> {
         let listed_failed = lists.and_then(|lists| lists.failed.as_deref()).unwrap_or_default();
         let uncounted: HashSet<_> = listed_succeeded.iter().chain(listed_failed).map(String::as_str).collect();
         let new = || pods.iter().filter(|pod| pod::is_tracked(pod) && !uncounted.contains(pod.uid()));
-        let newly_failed = new().filter(|pod| pod::has_failed(spec, pod) && failure_counts(spec, pod));
+        let newly_failed = new().filter(|pod| pod::has_failed(spec, pod) && is_counted_failure(spec, pod));
         let mut progress = Self {
             spec,
             pods,
@@ -90,7 +90,7 @@ impl<'a> Progress<'a> {
 }
 
 /// Whether this Pod's failure counts towards `status.failed`.
-pub(super) fn failure_counts(spec: &JobSpec, pod: &Pod) -> bool {
+pub(super) fn is_counted_failure(spec: &JobSpec, pod: &Pod) -> bool {
     (!pod::is_indexed(spec) || Attempt::of(spec, pod).index.is_some())
         && policy::on_failure(spec, pod) != OnFailure::Ignore
 }

@@ -12,7 +12,7 @@ use super::MAX_BATCH;
 use super::pod::{self, Attempt};
 use super::policy::{self, OnFailure};
 use super::progress::Progress;
-use crate::common::amounts::{length, remaining, total};
+use crate::common::amounts::{remaining, to_len, total};
 use crate::common::{pods, rank};
 use crate::slim::Pod;
 
@@ -21,48 +21,48 @@ fn desired(progress: &Progress<'_>) -> usize {
     let parallelism = progress.spec.parallelism.unwrap_or(1);
     match progress.spec.completions {
         _ if progress.spec.suspend == Some(true) => 0,
-        Some(completions) => length(parallelism.min(completions - progress.succeeded)),
+        Some(completions) => to_len(parallelism.min(completions - progress.succeeded)),
         // In a work queue, the first success means that the queue is empty. The other Pods finish their items.
         None if progress.succeeded > 0 => progress.active.len(),
-        None => length(parallelism),
+        None => to_len(parallelism),
     }
 }
 
 /// The active Pods beyond the desired number, and those with an invalid or duplicate index.
-pub(super) fn surplus(progress: &Progress<'_>, now: Timestamp) -> Vec<Arc<Pod>> {
-    let (mut room, mut indexes) = (desired(progress), HashSet::new());
-    let most_valuable_first = rank::order(progress.active.clone(), &[], now).into_iter().rev();
-    let surplus = most_valuable_first.filter(|pod| {
+pub(super) fn pods_to_delete(progress: &Progress<'_>, now: Timestamp) -> Vec<Arc<Pod>> {
+    let (mut slots, mut indexes) = (desired(progress), HashSet::new());
+    let most_valuable_first = rank::deletion_order(progress.active.clone(), &[], now).into_iter().rev();
+    let excess = most_valuable_first.filter(|pod| {
         let valid = !pod::is_indexed(progress.spec)
             || Attempt::of(progress.spec, pod).index.is_some_and(|index| indexes.insert(index));
-        let stays = valid && room > 0;
-        room -= usize::from(stays);
-        !stays
+        let should_keep = valid && slots > 0;
+        slots -= usize::from(should_keep);
+        !should_keep
     });
-    surplus.take(MAX_BATCH).collect()
+    excess.take(MAX_BATCH).collect()
 }
 
 /// The Pods to create now, and the time until the backoff of further ones expires.
-pub(super) fn missing(progress: &Progress<'_>, now: Timestamp) -> (Vec<Attempt>, Option<Duration>) {
+pub(super) fn pods_to_create(progress: &Progress<'_>, now: Timestamp) -> (Vec<Attempt>, Option<Duration>) {
     let spec = progress.spec;
     let occupies =
         |pod: &&Arc<Pod>| pods::is_active(pod) || (pods::is_terminating(pod) && pod::waits_for_termination(spec));
     let occupying = progress.pods.iter().filter(occupies);
     let count = desired(progress).saturating_sub(occupying.clone().count()).min(MAX_BATCH);
-    let wait = if count > 0 && spec.backoff_limit_per_index.is_none() { job_backoff(progress, now) } else { None };
-    if wait.is_some() {
-        return (Vec::new(), wait);
+    let delay = if count > 0 && spec.backoff_limit_per_index.is_none() { job_backoff(progress, now) } else { None };
+    if delay.is_some() {
+        return (Vec::new(), delay);
     }
     if !pod::is_indexed(spec) {
         return (vec![Attempt::default(); count], None);
     }
 
-    let taken = progress
+    let used = progress
         .succeeded_indexes
         .union(&progress.failed_indexes)
         .with(occupying.filter_map(|pod| Attempt::of(spec, pod).index));
-    let (mut attempts, mut waits) = (Vec::new(), Vec::new());
-    for index in taken.missing(spec.completions.unwrap_or(0)).take(count) {
+    let (mut attempts, mut delays) = (Vec::new(), Vec::new());
+    for index in used.missing(spec.completions.unwrap_or(0)).take(count) {
         let Some(failed) = progress.awaiting_retry.get(&index) else {
             attempts.push(Attempt { index: Some(index), ..Attempt::default() });
             continue;
@@ -75,15 +75,15 @@ pub(super) fn missing(progress: &Progress<'_>, now: Timestamp) -> (Vec<Attempt>,
         };
         *counter = counter.saturating_add(1);
         match backoff(retry.earlier_failures(), pod::finished_at(failed), now) {
-            Some(wait) => waits.push(wait),
+            Some(delay) => delays.push(delay),
             None => attempts.push(retry),
         }
     }
-    (attempts, waits.into_iter().min())
+    (attempts, delays.into_iter().min())
 }
 
-/// The backoff for the failures since the last success. It is derived from the Pods, so it survives a change of worker, and a
-/// failed Pod that has been deleted no longer adds to it.
+/// The backoff for the failures since the last success. It is derived from the Pods, so it survives a change of worker,
+/// and a failed Pod that has been deleted no longer adds to it.
 fn job_backoff(progress: &Progress<'_>, now: Timestamp) -> Option<Duration> {
     let pods = || progress.pods.iter().filter(|pod| pod::is_tracked(pod) || !pod.is_deleting());
     let last_success = pods().filter(|pod| pod::has_succeeded(pod)).map(|pod| pod::finished_at(pod)).max();

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use trireme_client::Object;
 
 use super::plan::{Plan, plan};
-use super::{finished, pod};
+use super::{finished_condition, pod};
 use crate::common::pods;
 use crate::slim::Pod;
 
@@ -65,18 +65,18 @@ impl World {
 #[test]
 fn each_pod_is_counted_once_despite_crashes_and_garbage_collection() {
     for seed in 0..60 {
-        let mut random = StdRng::seed_from_u64(seed);
+        let mut rng = StdRng::seed_from_u64(seed);
         let (mode, per_index) = [("NonIndexed", None), ("Indexed", None), ("Indexed", Some(99))][seed as usize % 3];
         let mut world = World::new(&json!({"completions": 20, "parallelism": 4, "backoffLimit": 999,
             "completionMode": mode, "backoffLimitPerIndex": per_index}));
         let mut exits = [0, 0];
-        while finished(&world.job).is_none() {
+        while finished_condition(&world.job).is_none() {
             world.now += 10;
             assert!(world.now < 100_000, "seed {seed} does not finish");
-            let failure = random.random_bool(0.3);
+            let failure = rng.random_bool(0.3);
             exits[usize::from(failure)] += i32::from(world.exit(failure.into()));
-            world.pods.retain(|pod| pod::is_tracked(pod) || random.random_bool(0.5));
-            world.reconcile(random.random_range(0..5));
+            world.pods.retain(|pod| pod::is_tracked(pod) || rng.random_bool(0.5));
+            world.reconcile(rng.random_range(0..5));
             assert!(world.pods.iter().filter(|pod| pods::is_active(pod)).count() <= 4);
         }
         let status = world.job.status.unwrap();
@@ -102,7 +102,7 @@ fn the_backoff_doubles_from_ten_seconds_to_ten_minutes() {
 }
 
 #[test]
-fn suspension_is_no_failure_and_restarts_the_deadline() {
+fn suspension_is_not_a_failure_and_resets_the_deadline() {
     let mut world = World::new(&json!({"backoffLimit": 0, "activeDeadlineSeconds": 60}));
     world.reconcile(9);
     world.job.spec.as_mut().unwrap().suspend = Some(true);
@@ -113,6 +113,6 @@ fn suspension_is_no_failure_and_restarts_the_deadline() {
 
     world.now += 60;
     world.reconcile(9);
-    assert!(finished(&world.job).is_none(), "a Pod was still running");
+    assert!(finished_condition(&world.job).is_none(), "a Pod was still running");
     assert_eq!(world.reconcile(9).events[0].reason, "DeadlineExceeded");
 }

@@ -11,14 +11,14 @@ use k8s_openapi::api::batch::v1::JobStatus;
 use trireme_client::Object;
 
 use super::outcome::Outcome;
-use super::progress::{Progress, failure_counts};
+use super::progress::{Progress, is_counted_failure};
 use super::{MAX_BATCH, pod};
 use crate::common::amounts::total;
 use crate::common::conditions::count;
 use crate::slim::Pod;
 
 /// Does steps 1 and 3 on `status`. Returns the Pods for step 2.
-pub(super) fn account(
+pub(super) fn count_finished(
     progress: &Progress<'_>,
     outcome: Option<&Outcome>,
     job_deleted: bool,
@@ -44,7 +44,7 @@ pub(super) fn account(
     for pod in release.iter().filter(|pod| !progress.uncounted.contains(pod.uid())) {
         let list = match pod::has_succeeded(pod) {
             true if !pod::is_indexed(spec) => &mut lists.succeeded,
-            false if (job_failed || pod::has_failed(spec, pod)) && failure_counts(spec, pod) => &mut lists.failed,
+            false if (job_failed || pod::has_failed(spec, pod)) && is_counted_failure(spec, pod) => &mut lists.failed,
             _ => continue,
         };
         list.get_or_insert_default().push(pod.uid().to_owned());

@@ -29,16 +29,16 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 /// When the Job finished, and its TTL in seconds.
 fn ttl(job: &Job) -> Option<(Timestamp, i32)> {
     let seconds = job.spec.as_ref()?.ttl_seconds_after_finished.filter(|_| !job.is_deleting())?;
-    Some((super::finished(job)?.last_transition_time.as_ref()?.0, seconds))
+    Some((super::finished_condition(job)?.last_transition_time.as_ref()?.0, seconds))
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Expiry {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(job) = self.jobs.get(key) else { return Ok(Action::Done) };
-        let Some((finished, seconds)) = ttl(&job) else { return Ok(Action::Done) };
-        if let Some(wait) = remaining(finished, seconds.into(), self.clock.now()) {
-            return Ok(Action::RequeueAfter(wait));
+        let Some((finished_at, seconds)) = ttl(&job) else { return Ok(Action::Done) };
+        if let Some(delay) = remaining(finished_at, seconds.into(), self.clock.now()) {
+            return Ok(Action::RequeueAfter(delay));
         }
         // The resource version guards against a TTL that was just extended.
         let preconditions = Some(Preconditions {

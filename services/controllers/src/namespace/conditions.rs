@@ -8,10 +8,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 /// The result of one deletion pass.
 #[derive(Debug, Default)]
-pub(super) struct Found {
+pub(super) struct DeletionReport {
     /// The groups whose discovery failed.
-    pub(super) undiscovered: Vec<(String, String)>,
-    /// What could not be deleted or listed.
+    pub(super) discovery_failures: Vec<(String, String)>,
+    /// The errors from listing or deleting resources.
     pub(super) failures: Vec<String>,
     /// "configmaps." → how many remain.
     pub(super) remaining: BTreeMap<String, usize>,
@@ -21,26 +21,30 @@ pub(super) struct Found {
     pub(super) waits_for_pods: bool,
 }
 
-impl Found {
-    /// Nothing is left and nothing went wrong.
+impl DeletionReport {
+    /// Whether no object remains and no error occurred.
     pub(super) fn is_empty(&self) -> bool {
-        self.undiscovered.is_empty() && self.failures.is_empty() && self.remaining.is_empty()
+        self.discovery_failures.is_empty() && self.failures.is_empty() && self.remaining.is_empty()
     }
 }
 
 struct Check {
     kind: &'static str,
-    problem: Option<(&'static str, String)>,
-    fine: (&'static str, &'static str),
+    failure: Option<(&'static str, String)>,
+    success: (&'static str, &'static str),
 }
 
 /// The new conditions, or `None` if they are unchanged.
-pub(super) fn update(before: &[NamespaceCondition], found: &Found, now: Timestamp) -> Option<Vec<NamespaceCondition>> {
+pub(super) fn update(
+    before: &[NamespaceCondition],
+    report: &DeletionReport,
+    now: Timestamp,
+) -> Option<Vec<NamespaceCondition>> {
     let mut conditions = before.to_vec();
-    for check in checks(found) {
-        let (status, reason, message) = match check.problem {
+    for check in checks(report) {
+        let (status, reason, message) = match check.failure {
             Some((reason, message)) => ("True", reason, message),
-            None => ("False", check.fine.0, check.fine.1.to_owned()),
+            None => ("False", check.success.0, check.success.1.to_owned()),
         };
         let next = NamespaceCondition {
             type_: check.kind.to_owned(),
@@ -60,61 +64,63 @@ pub(super) fn update(before: &[NamespaceCondition], found: &Found, now: Timestam
     (conditions != before).then_some(conditions)
 }
 
-fn checks(found: &Found) -> [Check; 5] {
+fn checks(report: &DeletionReport) -> [Check; 5] {
     // Other resources are not reported while Pods remain.
-    let totals = !found.waits_for_pods;
+    let report_totals = !report.waits_for_pods;
     let list = |counts: &BTreeMap<String, usize>, verb: &str| {
-        let each: Vec<_> =
+        let entries: Vec<_> =
             counts.iter().map(|(name, count)| format!("{name} {verb} {count} resource instances")).collect();
-        each.join(", ")
+        entries.join(", ")
     };
-    let undiscovered = (!found.undiscovered.is_empty()).then(|| {
-        let each: Vec<_> = found.undiscovered.iter().map(|(group, reason)| format!("{group}: {reason}")).collect();
-        let text = format!(
+    let discovery_failures = (!report.discovery_failures.is_empty()).then(|| {
+        let entries: Vec<_> =
+            report.discovery_failures.iter().map(|(group, reason)| format!("{group}: {reason}")).collect();
+        let message = format!(
             "Discovery failed for some groups, {} failing: unable to retrieve the complete list of server APIs: {}",
-            each.len(),
-            each.join(", ")
+            entries.len(),
+            entries.join(", ")
         );
-        ("DiscoveryFailed", text)
+        ("DiscoveryFailed", message)
     });
-    let mut failures = found.failures.clone();
+    let mut failures = report.failures.clone();
     failures.sort();
     let failed = (!failures.is_empty()).then(|| {
-        let text =
+        let message =
             format!("Failed to delete all resource types, {} remaining: {}", failures.len(), failures.join(", "));
-        ("ContentDeletionFailed", text)
+        ("ContentDeletionFailed", message)
     });
-    let remaining = (totals && !found.remaining.is_empty())
-        .then(|| ("SomeResourcesRemain", format!("Some resources are remaining: {}", list(&found.remaining, "has"))));
-    let finalizers = (totals && !found.finalizers.is_empty()).then(|| {
-        let text = format!("Some content in the namespace has finalizers remaining: {}", list(&found.finalizers, "in"));
-        ("SomeFinalizersRemain", text)
+    let remaining = (report_totals && !report.remaining.is_empty())
+        .then(|| ("SomeResourcesRemain", format!("Some resources are remaining: {}", list(&report.remaining, "has"))));
+    let finalizers = (report_totals && !report.finalizers.is_empty()).then(|| {
+        let message =
+            format!("Some content in the namespace has finalizers remaining: {}", list(&report.finalizers, "in"));
+        ("SomeFinalizersRemain", message)
     });
     [
         Check {
             kind: "NamespaceDeletionDiscoveryFailure",
-            problem: undiscovered,
-            fine: ("ResourcesDiscovered", "All resources successfully discovered"),
+            failure: discovery_failures,
+            success: ("ResourcesDiscovered", "All resources successfully discovered"),
         },
         Check {
             kind: "NamespaceDeletionGroupVersionParsingFailure",
-            problem: None,
-            fine: ("ParsedGroupVersions", "All legacy kube types successfully parsed"),
+            failure: None,
+            success: ("ParsedGroupVersions", "All legacy kube types successfully parsed"),
         },
         Check {
             kind: "NamespaceDeletionContentFailure",
-            problem: failed,
-            fine: ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
+            failure: failed,
+            success: ("ContentDeleted", "All content successfully deleted, may be waiting on finalization"),
         },
         Check {
             kind: "NamespaceContentRemaining",
-            problem: remaining,
-            fine: ("ContentRemoved", "All content successfully removed"),
+            failure: remaining,
+            success: ("ContentRemoved", "All content successfully removed"),
         },
         Check {
             kind: "NamespaceFinalizersRemaining",
-            problem: finalizers,
-            fine: ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
+            failure: finalizers,
+            success: ("ContentHasNoFinalizers", "All content-preserving finalizers finished"),
         },
     ]
 }
@@ -123,42 +129,48 @@ fn checks(found: &Found) -> [Check; 5] {
 mod tests {
     use super::*;
 
-    fn text<'a>(conditions: &'a [NamespaceCondition], kind: &str) -> (&'a str, &'a str) {
+    fn status_and_message<'a>(conditions: &'a [NamespaceCondition], kind: &str) -> (&'a str, &'a str) {
         let condition = conditions.iter().find(|c| c.type_ == kind).unwrap();
         (condition.status.as_str(), condition.message.as_deref().unwrap())
     }
 
     #[test]
     fn a_finalizer_blocks_namespace_deletion() {
-        let found = Found {
+        let report = DeletionReport {
             remaining: BTreeMap::from([("configmaps.".to_owned(), 1)]),
             finalizers: BTreeMap::from([("example.com/hold".to_owned(), 1)]),
-            ..Found::default()
+            ..DeletionReport::default()
         };
         let now = Timestamp::UNIX_EPOCH;
-        let conditions = update(&[], &found, now).unwrap();
+        let conditions = update(&[], &report, now).unwrap();
         assert_eq!(
-            text(&conditions, "NamespaceContentRemaining"),
+            status_and_message(&conditions, "NamespaceContentRemaining"),
             ("True", "Some resources are remaining: configmaps. has 1 resource instances")
         );
         assert_eq!(
-            text(&conditions, "NamespaceFinalizersRemaining"),
+            status_and_message(&conditions, "NamespaceFinalizersRemaining"),
             (
                 "True",
                 "Some content in the namespace has finalizers remaining: example.com/hold in 1 resource instances"
             )
         );
-        assert_eq!(text(&conditions, "NamespaceDeletionContentFailure").0, "False");
-        assert_eq!(update(&conditions, &found, now), None);
-        let after = update(&conditions, &Found::default(), now).unwrap();
-        assert_eq!(text(&after, "NamespaceContentRemaining"), ("False", "All content successfully removed"));
+        assert_eq!(status_and_message(&conditions, "NamespaceDeletionContentFailure").0, "False");
+        assert_eq!(update(&conditions, &report, now), None);
+        let after = update(&conditions, &DeletionReport::default(), now).unwrap();
+        assert_eq!(
+            status_and_message(&after, "NamespaceContentRemaining"),
+            ("False", "All content successfully removed")
+        );
     }
 
     #[test]
     fn terminating_pods_are_not_reported_as_remaining() {
-        let found =
-            Found { remaining: BTreeMap::from([("pods.".to_owned(), 1)]), waits_for_pods: true, ..Found::default() };
-        let conditions = update(&[], &found, Timestamp::UNIX_EPOCH).unwrap();
-        assert_eq!(text(&conditions, "NamespaceContentRemaining").0, "False");
+        let report = DeletionReport {
+            remaining: BTreeMap::from([("pods.".to_owned(), 1)]),
+            waits_for_pods: true,
+            ..DeletionReport::default()
+        };
+        let conditions = update(&[], &report, Timestamp::UNIX_EPOCH).unwrap();
+        assert_eq!(status_and_message(&conditions, "NamespaceContentRemaining").0, "False");
     }
 }

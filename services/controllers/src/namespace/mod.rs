@@ -10,13 +10,13 @@ use k8s_openapi::api::core::v1::Namespace;
 use serde_json::json;
 use trireme_client::{
     Action, Api, Client, Clock, Controller, DeleteParams, Error, ListParams, MetaObject, Object, ObjectKey, PostParams,
-    Propagation, ReconcileError, Reconciler, Served, Store,
+    Propagation, ReconcileError, Reconciler, ServedResource, Store,
 };
 
 use crate::cluster::Cluster;
 use crate::common::pods;
 use crate::slim::Pod;
-use conditions::Found;
+use conditions::DeletionReport;
 
 const NAME: &str = "namespace";
 const FINALIZER: &str = "kubernetes";
@@ -54,18 +54,18 @@ impl Reconciler for Namespaces {
             namespace.status = Some(status.clone());
             namespace = api.update_status(&PostParams::default(), &namespace).await?;
         }
-        let found = self.empty(&key.name).await?;
+        let report = self.delete_content(&key.name).await?;
         let before = status.conditions.clone().unwrap_or_default();
-        if let Some(conditions) = conditions::update(&before, &found, self.clock.now_seconds()) {
+        if let Some(conditions) = conditions::update(&before, &report, self.clock.now_seconds()) {
             status.conditions = Some(conditions);
             namespace.status = Some(status);
             namespace = api.update_status(&PostParams::default(), &namespace).await?;
         }
-        if found.is_empty() {
+        if report.is_empty() {
             return self.finalize(&namespace).await;
         }
-        if !found.failures.is_empty() || !found.undiscovered.is_empty() {
-            return Err(ReconcileError::other(format!("{} is not empty yet: {found:?}", key.name)));
+        if !report.failures.is_empty() || !report.discovery_failures.is_empty() {
+            return Err(ReconcileError::other(format!("{} is not empty yet: {report:?}", key.name)));
         }
         Ok(Action::RequeueAfter(self.requeue_delay(&namespace).await))
     }
@@ -83,8 +83,8 @@ fn count_live(objects: &[MetaObject]) -> usize {
     objects.iter().filter(|object| !object.is_deleting()).count()
 }
 
-/// Deletes a collection, and returns what is left. A request for a large collection times out, so it is repeated as long
-/// as it makes progress.
+/// Deletes a collection, and returns what is left. A request for a large collection times out, so it is repeated as
+/// long as it makes progress.
 async fn delete_collection(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
     let mut live = match list(api).await? {
         objects if objects.iter().all(Object::is_deleting) => return Ok(objects),
@@ -120,49 +120,53 @@ async fn delete_each(api: &Api<MetaObject>) -> Result<Vec<MetaObject>, Error> {
 }
 
 impl Namespaces {
-    /// Deletes all that it can, and returns what is left.
-    async fn empty(&self, namespace: &str) -> Result<Found, Error> {
+    /// Deletes the namespace's content, and reports what remains.
+    async fn delete_content(&self, namespace: &str) -> Result<DeletionReport, Error> {
         let discovered = self.client.discover().await?;
-        let mut found = Found { undiscovered: discovered.failed, ..Found::default() };
-        let deletable = |s: &&Served| s.resource.namespaced && s.takes(&["list", "delete"]);
-        let (pods, others): (Vec<&Served>, Vec<&Served>) = discovered
+        let mut report = DeletionReport { discovery_failures: discovered.failed, ..DeletionReport::default() };
+        let is_deletable = |s: &&ServedResource| s.resource.namespaced && s.supports(&["list", "delete"]);
+        let (pods, others): (Vec<&ServedResource>, Vec<&ServedResource>) = discovered
             .resources
             .iter()
-            .filter(deletable)
+            .filter(is_deletable)
             .partition(|s| s.resource.group.is_empty() && s.resource.plural == "pods");
         for served in pods {
-            self.delete_all(namespace, served, &mut found).await;
+            self.delete_all(namespace, served, &mut report).await;
         }
-        if !found.remaining.is_empty() {
-            found.waits_for_pods = true;
-            return Ok(found);
+        if !report.remaining.is_empty() {
+            report.waits_for_pods = true;
+            return Ok(report);
         }
         for served in others {
-            self.delete_all(namespace, served, &mut found).await;
+            self.delete_all(namespace, served, &mut report).await;
         }
-        Ok(found)
+        Ok(report)
     }
 
-    async fn delete_all(&self, namespace: &str, served: &Served, found: &mut Found) {
+    async fn delete_all(&self, namespace: &str, served: &ServedResource, report: &mut DeletionReport) {
         let api = self.client.metadata(&served.resource, namespace);
-        let left =
-            if served.takes(&["deletecollection"]) { delete_collection(&api).await } else { delete_each(&api).await };
-        match left {
-            Ok(left) if left.is_empty() => {}
-            Ok(left) => {
+        let remaining = if served.supports(&["deletecollection"]) {
+            delete_collection(&api).await
+        } else {
+            delete_each(&api).await
+        };
+        match remaining {
+            Ok(remaining) if remaining.is_empty() => {}
+            Ok(remaining) => {
                 // Upstream's format, which has a trailing dot for the core group.
                 let name = format!("{}.{}", served.resource.plural, served.resource.group);
-                found.remaining.insert(name, left.len());
-                let mut each: BTreeMap<String, usize> = BTreeMap::new();
-                for finalizer in left.iter().flat_map(|o| o.meta().finalizers.clone().unwrap_or_default()) {
-                    *each.entry(finalizer).or_default() += 1;
+                report.remaining.insert(name, remaining.len());
+                let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+                for finalizer in remaining.iter().flat_map(|o| o.meta().finalizers.clone().unwrap_or_default()) {
+                    *counts.entry(finalizer).or_default() += 1;
                 }
-                each.into_iter()
-                    .for_each(|(finalizer, count)| *found.finalizers.entry(finalizer).or_default() += count);
+                counts
+                    .into_iter()
+                    .for_each(|(finalizer, count)| *report.finalizers.entry(finalizer).or_default() += count);
             }
             // The resource is no longer served, or cannot be listed.
             Err(error) if error.is_not_found() || error.code() == Some(405) => {}
-            Err(error) => found.failures.push(error.to_string()),
+            Err(error) => report.failures.push(error.to_string()),
         }
     }
 
@@ -180,13 +184,15 @@ impl Namespaces {
     /// When to check again. Pods may use their whole grace period, and no event signals completion.
     async fn requeue_delay(&self, namespace: &Namespace) -> Duration {
         let name = namespace.key().name;
-        let listed = self.client.namespaced::<Pod>(&name).list(&ListParams::default()).await;
-        let graces = listed.iter().flat_map(|l| &l.items).filter(|p| !pods::is_finished(p));
-        let grace = graces.filter_map(|p| p.spec.as_ref()?.termination_grace_period_seconds).max().unwrap_or(0);
-        let deleted = namespace.meta().deletion_timestamp.as_ref().map(|t| t.0).unwrap_or_default();
-        let passed = self.clock.since(deleted);
-        let left = Duration::from_secs(u64::try_from(grace).unwrap_or(0)).saturating_sub(passed);
+        let pod_list = self.client.namespaced::<Pod>(&name).list(&ListParams::default()).await;
+        let unfinished = pod_list.iter().flat_map(|l| &l.items).filter(|p| !pods::is_finished(p));
+        let grace = unfinished.filter_map(|p| p.spec.as_ref()?.termination_grace_period_seconds).max().unwrap_or(0);
+        let deleted_at = namespace.meta().deletion_timestamp.as_ref().map(|t| t.0).unwrap_or_default();
+        let elapsed = self.clock.since(deleted_at);
+        let remaining = Duration::from_secs(u64::try_from(grace).unwrap_or(0)).saturating_sub(elapsed);
         // Check often at first, when most of what remains is already terminating.
-        left.min(Duration::from_secs(2)).max((passed / 4).clamp(Duration::from_millis(200), Duration::from_secs(15)))
+        remaining
+            .min(Duration::from_secs(2))
+            .max((elapsed / 4).clamp(Duration::from_millis(200), Duration::from_secs(15)))
     }
 }

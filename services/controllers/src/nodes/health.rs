@@ -1,7 +1,7 @@
 //! Decides whether a node has sent a heartbeat recently. No I/O.
 //!
-//! A heartbeat is a change of its Lease or status, timed by when this worker saw it, so that no other machine's clock is
-//! trusted.
+//! A heartbeat is a change of its Lease or status, timed by when this worker saw it, so that no other machine's clock
+//! is trusted.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use crate::common::conditions;
 
 /// The conditions that become Unknown with the node.
-const REPORTED: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+const REPORTED_CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
 
 /// The heartbeats observed from a node.
 #[derive(Debug, Clone)]
@@ -46,7 +46,7 @@ impl Health {
     }
 
     /// Whether this is about the node with this UID, and not an earlier one of the same name.
-    pub(super) fn is_of(&self, uid: &str) -> bool {
+    pub(super) fn has_uid(&self, uid: &str) -> bool {
         self.uid == uid
     }
 
@@ -68,15 +68,15 @@ impl Health {
 }
 
 /// A node's grace period, which is longer if it has never reported.
-pub(super) fn grace(node: &Node, monitor: Duration, startup: Duration) -> Duration {
+pub(super) fn grace_period(node: &Node, monitor: Duration, startup: Duration) -> Duration {
     if conditions::of_node(node, "Ready").is_some() { monitor } else { startup }
 }
 
 /// The conditions of an unresponsive node, or `None` if it has them already.
-pub(super) fn unknown(node: &Node, now: Timestamp) -> Option<Vec<NodeCondition>> {
+pub(super) fn unknown_conditions(node: &Node, now: Timestamp) -> Option<Vec<NodeCondition>> {
     let before = node.status.as_ref().and_then(|s| s.conditions.clone()).unwrap_or_default();
     let mut after = before.clone();
-    for kind in REPORTED {
+    for kind in REPORTED_CONDITIONS {
         match after.iter_mut().find(|c| c.type_ == kind) {
             None => after.push(NodeCondition {
                 type_: kind.to_owned(),
@@ -128,13 +128,13 @@ mod tests {
         ]}}))
         .unwrap();
         let mut unresponsive = node.clone();
-        let conditions = unknown(&node, Timestamp::UNIX_EPOCH).unwrap();
+        let conditions = unknown_conditions(&node, Timestamp::UNIX_EPOCH).unwrap();
         let ready = conditions.iter().find(|c| c.type_ == "Ready").unwrap();
         assert_eq!((ready.status.as_str(), ready.reason.as_deref()), ("Unknown", Some("NodeStatusUnknown")));
         let memory = conditions.iter().find(|c| c.type_ == "MemoryPressure").unwrap();
         assert_eq!(memory.reason.as_deref(), Some("NodeStatusNeverUpdated"));
         assert_eq!(conditions.iter().find(|c| c.type_ == "NetworkUnavailable").unwrap().status, "False");
         unresponsive.status.as_mut().unwrap().conditions = Some(conditions);
-        assert_eq!(unknown(&unresponsive, Timestamp::UNIX_EPOCH), None);
+        assert_eq!(unknown_conditions(&unresponsive, Timestamp::UNIX_EPOCH), None);
     }
 }

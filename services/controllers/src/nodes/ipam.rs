@@ -21,43 +21,45 @@ const NAME: &str = "node-ipam";
 /// The cluster CIDR, divided into node CIDRs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ranges {
-    whole: Cidr,
+    cluster_cidr: Cidr,
     node_bits: u8,
 }
 
 impl Ranges {
     /// Reads the flags.
     pub(crate) fn parse(cidr: &str, node_bits: u8) -> Result<Self, String> {
-        let whole: Cidr = cidr.parse().map_err(|reason| format!("--cluster-cidr {cidr:?}: {reason}"))?;
-        if node_bits < whole.bits() || node_bits > 30 || node_bits - whole.bits() > 16 {
+        let cluster_cidr: Cidr = cidr.parse().map_err(|reason| format!("--cluster-cidr {cidr:?}: {reason}"))?;
+        if node_bits < cluster_cidr.bits() || node_bits > 30 || node_bits - cluster_cidr.bits() > 16 {
             return Err(format!("--node-cidr-mask-size {node_bits} does not fit into {cidr}"));
         }
-        Ok(Self { whole, node_bits })
+        Ok(Self { cluster_cidr, node_bits })
     }
 
     fn count(self) -> u32 {
-        1 << (self.node_bits - self.whole.bits())
+        1 << (self.node_bits - self.cluster_cidr.bits())
     }
 
     fn range(self, index: u32) -> String {
-        let address = u32::from(self.whole.first()) + (index << (32 - u32::from(self.node_bits)));
+        let address = u32::from(self.cluster_cidr.first()) + (index << (32 - u32::from(self.node_bits)));
         format!("{}/{}", Ipv4Addr::from(address), self.node_bits)
     }
 
     /// The indexes of the node CIDRs that a range of any size overlaps.
-    fn covered(self, cidr: &str) -> Option<RangeInclusive<usize>> {
-        let taken = cidr.parse().ok().filter(|taken| self.whole.overlaps(*taken))?;
-        let start = u32::from(self.whole.first());
+    fn overlapping_indexes(self, cidr: &str) -> Option<RangeInclusive<usize>> {
+        let used = cidr.parse().ok().filter(|used| self.cluster_cidr.overlaps(*used))?;
+        let start = u32::from(self.cluster_cidr.first());
         let index = |address: Ipv4Addr| (u32::from(address) - start) >> (32 - u32::from(self.node_bits));
-        let (first, last) = (taken.first().max(self.whole.first()), taken.last().min(self.whole.last()));
+        let (first, last) = (used.first().max(self.cluster_cidr.first()), used.last().min(self.cluster_cidr.last()));
         Some(index(first) as usize..=index(last) as usize)
     }
 
     /// The first unused range.
-    pub(crate) fn free<'a>(self, taken: impl IntoIterator<Item = &'a str>) -> Option<String> {
-        let mut is_taken = vec![false; self.count() as usize];
-        taken.into_iter().filter_map(|cidr| self.covered(cidr)).for_each(|indexes| is_taken[indexes].fill(true));
-        (0..self.count()).find(|index| !is_taken[*index as usize]).map(|index| self.range(index))
+    pub(crate) fn first_free<'a>(self, used: impl IntoIterator<Item = &'a str>) -> Option<String> {
+        let mut is_used = vec![false; self.count() as usize];
+        used.into_iter()
+            .filter_map(|cidr| self.overlapping_indexes(cidr))
+            .for_each(|indexes| is_used[indexes].fill(true));
+        (0..self.count()).find(|index| !is_used[*index as usize]).map(|index| self.range(index))
     }
 }
 
@@ -67,19 +69,19 @@ struct Ipam {
     nodes: Store<Node>,
     ranges: Ranges,
     /// The assignments that the informer has not seen yet.
-    given: Mutex<BTreeMap<String, String>>,
+    assigned: Mutex<BTreeMap<String, String>>,
 }
 
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster, ranges: Ranges) -> (Controller, Arc<dyn Reconciler>) {
     let nodes = cluster.nodes();
-    let controller = cluster.leading(NAME).watch(&nodes, |node| vec![node.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&nodes, |node| vec![node.key()]);
     let reconciler = Ipam {
         client: cluster.client.clone(),
         events: cluster.events("cidrAllocator"),
         nodes: nodes.store(),
         ranges,
-        given: Mutex::default(),
+        assigned: Mutex::default(),
     };
     (controller, Arc::new(reconciler))
 }
@@ -93,7 +95,7 @@ impl Reconciler for Ipam {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let node = self.nodes.get(key).filter(|n| !n.is_deleting() && range_of(n).is_none());
         let Some(node) = node else {
-            self.given.lock().remove(&key.name);
+            self.assigned.lock().remove(&key.name);
             return Ok(Action::Done);
         };
         let Some(range) = self.choose(&key.name) else {
@@ -118,23 +120,23 @@ impl Reconciler for Ipam {
 
 impl Ipam {
     fn choose(&self, name: &str) -> Option<String> {
-        choose(self.ranges, &self.nodes.list(), &mut self.given.lock(), name)
+        choose(self.ranges, &self.nodes.list(), &mut self.assigned.lock(), name)
     }
 }
 
-/// The range that this node was already given, or else a free one.
-fn choose(ranges: Ranges, nodes: &[Arc<Node>], given: &mut BTreeMap<String, String>, name: &str) -> Option<String> {
+/// The range that is already assigned to this node, or else a free one.
+fn choose(ranges: Ranges, nodes: &[Arc<Node>], assigned: &mut BTreeMap<String, String>, name: &str) -> Option<String> {
     // This worker may have missed the deletion of a node, or another worker's assignment.
-    let without = nodes.iter().filter(|n| range_of(n).is_none()).filter_map(|n| n.metadata.name.as_deref());
-    let without: HashSet<&str> = without.collect();
-    given.retain(|node, _| without.contains(node.as_str()));
-    let known = || nodes.iter().filter_map(|n| range_of(n));
+    let unassigned = nodes.iter().filter(|n| range_of(n).is_none()).filter_map(|n| n.metadata.name.as_deref());
+    let unassigned: HashSet<&str> = unassigned.collect();
+    assigned.retain(|node, _| unassigned.contains(node.as_str()));
+    let in_use = || nodes.iter().filter_map(|n| range_of(n));
     // Another worker may have given it to another node while this one was paused.
-    if let Some(range) = given.get(name).filter(|range| !known().any(|taken| taken == *range)) {
+    if let Some(range) = assigned.get(name).filter(|range| !in_use().any(|used| used == *range)) {
         return Some(range.clone());
     }
-    let range = ranges.free(known().chain(given.values().map(String::as_str)))?;
-    given.insert(name.to_owned(), range.clone());
+    let range = ranges.first_free(in_use().chain(assigned.values().map(String::as_str)))?;
+    assigned.insert(name.to_owned(), range.clone());
     Some(range)
 }
 
@@ -145,17 +147,17 @@ mod tests {
     #[test]
     fn ranges_are_allocated_in_order_and_once() {
         let ranges = Ranges::parse("10.244.0.0/16", 24).unwrap();
-        assert_eq!(ranges.free([]).unwrap(), "10.244.0.0/24");
-        assert_eq!(ranges.free(["10.244.0.0/24", "10.244.2.0/24"]).unwrap(), "10.244.1.0/24");
-        assert_eq!(ranges.free(["10.244.0.0/23", "192.168.0.0/24"]).unwrap(), "10.244.2.0/24");
-        assert_eq!(ranges.free(["10.0.0.0/8"]), None);
+        assert_eq!(ranges.first_free([]).unwrap(), "10.244.0.0/24");
+        assert_eq!(ranges.first_free(["10.244.0.0/24", "10.244.2.0/24"]).unwrap(), "10.244.1.0/24");
+        assert_eq!(ranges.first_free(["10.244.0.0/23", "192.168.0.0/24"]).unwrap(), "10.244.2.0/24");
+        assert_eq!(ranges.first_free(["10.0.0.0/8"]), None);
     }
 
     #[test]
     fn a_small_range_is_used_up() {
         let ranges = Ranges::parse("10.1.0.0/25", 26).unwrap();
-        assert_eq!(ranges.free(["10.1.0.0/26"]).unwrap(), "10.1.0.64/26");
-        assert_eq!(ranges.free(["10.1.0.0/26", "10.1.0.64/26"]), None);
+        assert_eq!(ranges.first_free(["10.1.0.0/26"]).unwrap(), "10.1.0.64/26");
+        assert_eq!(ranges.first_free(["10.1.0.0/26", "10.1.0.64/26"]), None);
     }
 
     #[test]
@@ -163,11 +165,15 @@ mod tests {
         let node = |name: &str, range: Option<&str>| -> Arc<Node> {
             Arc::new(serde_json::from_value(json!({"metadata": {"name": name}, "spec": {"podCIDR": range}})).unwrap())
         };
-        let (ranges, mut given) = (Ranges::parse("10.1.0.0/24", 25).unwrap(), BTreeMap::new());
-        let mut choose = |nodes: &[Arc<Node>], name: &str| choose(ranges, nodes, &mut given, name);
+        let (ranges, mut assigned) = (Ranges::parse("10.1.0.0/24", 25).unwrap(), BTreeMap::new());
+        let mut choose = |nodes: &[Arc<Node>], name: &str| choose(ranges, nodes, &mut assigned, name);
         let (first, second) = ("10.1.0.0/25", "10.1.0.128/25");
         assert_eq!(choose(&[node("a", None), node("b", None)], "a").as_deref(), Some(first));
-        assert_eq!(choose(&[node("a", None), node("b", None)], "a").as_deref(), Some(first), "the same again");
+        assert_eq!(
+            choose(&[node("a", None), node("b", None)], "a").as_deref(),
+            Some(first),
+            "the assignment is stable"
+        );
         assert_eq!(choose(&[node("a", None), node("b", None)], "b").as_deref(), Some(second));
         assert_eq!(choose(&[node("a", None), node("b", None), node("c", None)], "c"), None);
         // Another worker handled the deletion of "a".
@@ -175,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_flags_are_named() {
+    fn parse_errors_name_the_flag() {
         assert!(Ranges::parse("10.244.0.0", 24).unwrap_err().contains("--cluster-cidr"));
         assert!(Ranges::parse("10.244.0.0/25", 24).unwrap_err().contains("--node-cidr-mask-size"));
     }

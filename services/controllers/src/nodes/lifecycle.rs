@@ -1,4 +1,5 @@
-//! Marks nodes without heartbeats as Unknown, and turns their conditions into taints. Runs every `--node-monitor-period`.
+//! Marks nodes without heartbeats as Unknown, and turns their conditions into taints. Runs every
+//! `--node-monitor-period`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,9 +23,9 @@ use crate::cluster::Cluster;
 use crate::common::conditions;
 
 const NAME: &str = "node-lifecycle";
-const LEASES: &str = "kube-node-lease";
+const LEASE_NAMESPACE: &str = "kube-node-lease";
 /// Deprecated labels that mirror their replacements.
-const LABELS: [(&str, &str); 2] =
+const LEGACY_LABELS: [(&str, &str); 2] =
     [("kubernetes.io/os", "beta.kubernetes.io/os"), ("kubernetes.io/arch", "beta.kubernetes.io/arch")];
 
 struct Nodes {
@@ -35,19 +36,19 @@ struct Nodes {
     clock: Clock,
     period: Duration,
     grace: Duration,
-    startup: Duration,
+    startup_grace: Duration,
     monitor: Mutex<Monitor>,
 }
 
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (nodes, leases) = (cluster.nodes(), cluster.node_leases());
-    let controller = cluster.leading(NAME).quiet().watch(&nodes, |node| vec![node.key()]).reads(&leases);
+    let controller = cluster.leader_controller(NAME).quiet().watch(&nodes, |node| vec![node.key()]).reads(&leases);
     let config = &cluster.config;
     let rates = Rates {
         normal: config.node_eviction_rate,
         secondary: config.secondary_node_eviction_rate,
-        large: config.large_cluster_size_threshold,
+        large_size: config.large_cluster_size_threshold,
         threshold: config.unhealthy_zone_threshold,
     };
     let reconciler = Nodes {
@@ -58,7 +59,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
         clock: cluster.clock.clone(),
         period: config.node_monitor_period,
         grace: config.node_monitor_grace_period,
-        startup: config.node_startup_grace_period,
+        startup_grace: config.node_startup_grace_period,
         monitor: Mutex::new(Monitor::new(config.node_monitor_period, rates)),
     };
     (controller, Arc::new(reconciler))
@@ -83,31 +84,31 @@ impl Reconciler for Nodes {
         } else {
             node
         };
-        let wait = self.sync_labels_and_taints(&node).await?;
-        Ok(Action::RequeueAfter(wait.map_or(self.period, |w| w.min(self.period))))
+        let retry_after = self.sync_labels_and_taints(&node).await?;
+        Ok(Action::RequeueAfter(retry_after.map_or(self.period, |w| w.min(self.period))))
     }
 }
 
 impl Nodes {
-    fn renewed(&self, name: &str) -> Option<jiff::Timestamp> {
-        let lease = self.leases.find(LEASES, name)?;
+    fn renew_time(&self, name: &str) -> Option<jiff::Timestamp> {
+        let lease = self.leases.find(LEASE_NAMESPACE, name)?;
         lease.spec.as_ref()?.renew_time.as_ref().map(|t| t.0)
     }
 
     /// Whether the cached heartbeats are older than the grace period.
     fn is_unresponsive(&self, node: &Arc<Node>) -> bool {
         let name = node.key().name;
-        let heartbeats = Heartbeats::of(node, self.renewed(&name));
+        let heartbeats = Heartbeats::of(node, self.renew_time(&name));
         let Some(since_heartbeat) = self.monitor.lock().observe(node, heartbeats, Instant::now()) else {
             record_event(&self.events, node, "RegisteredNode", &format!("Registered Node {name} in Controller"));
             return false;
         };
-        since_heartbeat > health::grace(node, self.grace, self.startup)
+        since_heartbeat > health::grace_period(node, self.grace, self.startup_grace)
     }
 
     /// Reads the Lease from the API server, since the informer may be behind or disconnected.
     async fn confirm_unresponsive(&self, node: &Node) -> Result<bool, Error> {
-        let lease = self.client.namespaced::<Lease>(LEASES).get_opt(&node.key().name).await;
+        let lease = self.client.namespaced::<Lease>(LEASE_NAMESPACE).get_opt(&node.key().name).await;
         let mut monitor = self.monitor.lock();
         if lease.as_ref().is_err_and(Error::is_outcome_unknown) {
             monitor.record_read_failure();
@@ -117,7 +118,7 @@ impl Nodes {
     }
 
     async fn mark_unknown(&self, node: Arc<Node>) -> Result<Arc<Node>, Error> {
-        let Some(unknown) = health::unknown(&node, self.clock.now_seconds()) else { return Ok(node) };
+        let Some(unknown) = health::unknown_conditions(&node, self.clock.now_seconds()) else { return Ok(node) };
         let was_ready = conditions::of_node(&node, "Ready").is_some_and(|c| c.status == "True");
         // The cached Node is incomplete, so patch it, conditionally on this version.
         let patch = Patch::Strategic(json!({
@@ -133,7 +134,7 @@ impl Nodes {
 
     /// Updates taints and labels. Returns a requeue delay if a taint is rate-limited.
     async fn sync_labels_and_taints(&self, node: &Node) -> Result<Option<Duration>, Error> {
-        let (eviction, wait) = self.monitor.lock().eviction(node, || self.nodes.list(), Instant::now());
+        let (eviction, retry_after) = self.monitor.lock().eviction(node, || self.nodes.list(), Instant::now());
         let mut patch = serde_json::Map::new();
         if let Some(taints) = taints::plan(node, eviction, self.clock.now_seconds()) {
             patch.insert("spec".to_owned(), json!({"taints": taints}));
@@ -150,13 +151,13 @@ impl Nodes {
             let patch = Patch::Merge(Value::Object(patch));
             self.client.api::<Node>().patch(&node.key().name, &PatchParams::default(), &patch).await?;
         }
-        Ok(wait)
+        Ok(retry_after)
     }
 }
 
 fn missing_labels(node: &Node) -> serde_json::Map<String, Value> {
     let label = |name: &str| node.metadata.labels.as_ref().and_then(|l| l.get(name));
-    LABELS
+    LEGACY_LABELS
         .iter()
         .filter(|(new, old)| label(new).is_some() && label(new) != label(old))
         .map(|(new, old)| ((*old).to_owned(), json!(label(new))))

@@ -1,7 +1,7 @@
 //! The heartbeats that this worker has observed. No I/O.
 //!
-//! If they are lost, every node's grace period restarts. The same applies after a time in which this worker did not lead or
-//! the API server was unavailable, since the nodes could not report either.
+//! If they are lost, every node's grace period restarts. The same applies after a time in which this worker did not
+//! lead or the API server was unavailable, since the nodes could not report either.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use trireme_client::Object;
 
 use super::health::{Health, Heartbeats};
 use super::taints::{self, Eviction};
-use super::zones::{self, Limits, Rates, Transition, Zones};
+use super::zones::{self, RateLimiter, Rates, Transition, Zones};
 
 /// The observed heartbeats and zone states.
 pub(super) struct Monitor {
@@ -27,15 +27,15 @@ pub(super) struct Monitor {
     read_failed: bool,
     /// The zones, and when they were counted.
     zones: Option<(Zones, Instant)>,
-    limits: Limits,
+    limiter: RateLimiter,
     /// Whether no node is ready; `None` before the first check.
     disrupted: Option<bool>,
 }
 
 impl Monitor {
     pub(super) fn new(period: Duration, rates: Rates) -> Self {
-        let (health, limits) = (HashMap::new(), Limits::default());
-        Self { period, rates, health, last_check: None, read_failed: false, zones: None, limits, disrupted: None }
+        let (health, limiter) = (HashMap::new(), RateLimiter::default());
+        Self { period, rates, health, last_check: None, read_failed: false, zones: None, limiter, disrupted: None }
     }
 
     /// Returns the time since the node's last heartbeat, or `None` for a new node.
@@ -44,7 +44,7 @@ impl Monitor {
         if before.is_some_and(|before| now.saturating_duration_since(before) > self.period * 2) {
             self.restart_grace_period(now);
         }
-        match self.health.get_mut(&node.key().name).filter(|(health, _)| health.is_of(node.uid())) {
+        match self.health.get_mut(&node.key().name).filter(|(health, _)| health.has_uid(node.uid())) {
             Some((health, last)) => {
                 *last = node.clone();
                 Some(health.observe(heartbeats, now))
@@ -84,11 +84,11 @@ impl Monitor {
     pub(super) fn eviction(
         &mut self,
         node: &Node,
-        all: impl FnOnce() -> Vec<Arc<Node>>,
+        list_nodes: impl FnOnce() -> Vec<Arc<Node>>,
         now: Instant,
     ) -> (Eviction, Option<Duration>) {
-        let counted = self.zones.take().filter(|(_, at)| now.saturating_duration_since(*at) < self.period);
-        let (mut zones, at) = counted.unwrap_or_else(|| (Zones::new(&all(), self.rates), now));
+        let cached = self.zones.take().filter(|(_, at)| now.saturating_duration_since(*at) < self.period);
+        let (mut zones, at) = cached.unwrap_or_else(|| (Zones::new(&list_nodes(), self.rates), now));
         zones.observe(node);
         let disrupted = zones.is_full_disruption();
         match zones::transition(self.disrupted.replace(disrupted), disrupted) {
@@ -100,13 +100,13 @@ impl Monitor {
             }
             None => {}
         }
-        let allowed = if taints::evicting(node).is_none() || taints::evicts(node) {
-            (if disrupted { Eviction::Suspended } else { Eviction::Held }, None)
+        let decision = if taints::eviction_taint(node).is_none() || taints::has_eviction_taint(node) {
+            (if disrupted { Eviction::Suspended } else { Eviction::Deferred }, None)
         } else {
-            self.limits.try_acquire(&zones, &zones::of(node), now)
+            self.limiter.try_acquire(&zones, &zones::zone_of(node), now)
         };
         self.zones = Some((zones, at));
-        allowed
+        decision
     }
 }
 
@@ -130,7 +130,7 @@ mod tests {
     }
 
     fn monitor() -> Monitor {
-        Monitor::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large: 50, threshold: 0.55 })
+        Monitor::new(PERIOD, Rates { normal: 0.1, secondary: 0.01, large_size: 50, threshold: 0.55 })
     }
 
     /// Checks once per period over a range of seconds. Returns whether the node exceeded its grace period.
@@ -184,12 +184,12 @@ mod tests {
     #[test]
     fn all_nodes_are_counted_once_a_period() {
         let (mut monitor, start) = (monitor(), Instant::now());
-        let all = || vec![node("a", "True"), node("b", "True")];
-        let none = || -> Vec<Arc<Node>> { panic!("they are counted again") };
-        assert_eq!(monitor.eviction(&node("a", "True"), all, start), (Eviction::Held, None));
-        assert_eq!(monitor.eviction(&node("a", "Unknown"), none, start), (Eviction::Allowed, None));
+        let list_nodes = || vec![node("a", "True"), node("b", "True")];
+        let no_listing = || -> Vec<Arc<Node>> { panic!("the nodes must not be listed again") };
+        assert_eq!(monitor.eviction(&node("a", "True"), list_nodes, start), (Eviction::Deferred, None));
+        assert_eq!(monitor.eviction(&node("a", "Unknown"), no_listing, start), (Eviction::Allowed, None));
         // This node's new state counts immediately.
-        assert_eq!(monitor.eviction(&node("b", "Unknown"), none, start), (Eviction::Suspended, None));
-        assert_eq!(monitor.eviction(&node("b", "True"), all, start + PERIOD), (Eviction::Held, None));
+        assert_eq!(monitor.eviction(&node("b", "Unknown"), no_listing, start), (Eviction::Suspended, None));
+        assert_eq!(monitor.eviction(&node("b", "True"), list_nodes, start + PERIOD), (Eviction::Deferred, None));
     }
 }

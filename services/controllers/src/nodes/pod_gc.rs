@@ -21,7 +21,7 @@ use crate::common::pods;
 use crate::slim::Pod;
 
 const NAME: &str = "pod-garbage-collector";
-const TERMINATED: &str = "ended-pods";
+const TERMINATED_NAME: &str = "ended-pods";
 /// How often terminated Pods are counted, and how long a deleted, unscheduled Pod is left alone.
 const PERIOD: Duration = Duration::from_secs(20);
 /// How long to wait for a missing node, which may be registering again or not be cached yet.
@@ -30,7 +30,7 @@ const QUARANTINE: Duration = Duration::from_secs(40);
 /// The reason to delete a Pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Reason {
-    NodeGone,
+    NodeDeleted,
     Unscheduled,
 }
 
@@ -42,7 +42,7 @@ fn node_of(pod: &Pod) -> &str {
 fn gc_reason(pod: &Pod, nodes: &Store<Node>) -> Option<Reason> {
     match node_of(pod) {
         "" => pod.is_deleting().then_some(Reason::Unscheduled),
-        node => nodes.find("", node).is_none().then_some(Reason::NodeGone),
+        node => nodes.find("", node).is_none().then_some(Reason::NodeDeleted),
     }
 }
 
@@ -53,25 +53,25 @@ struct Orphans {
     pods: Store<Pod>,
     nodes: Store<Node>,
     clock: Clock,
-    missing: Mutex<Missing>,
+    missing: Mutex<MissingNodes>,
 }
 
 /// The missing nodes that Pods refer to: when each was first and last checked.
 #[derive(Default)]
-struct Missing(HashMap<String, (Instant, Instant)>);
+struct MissingNodes(HashMap<String, (Instant, Instant)>);
 
-impl Missing {
+impl MissingNodes {
     /// The remaining quarantine of a missing node's Pods. Each Pod checks again when it ends, so an entry that is not
     /// checked means that the node returned or has no Pods.
     fn quarantine(&mut self, node: &str, now: Instant) -> Duration {
-        self.0.retain(|_, (_, checked)| now.saturating_duration_since(*checked) < 2 * QUARANTINE);
-        let (since, checked) = self.0.entry(node.to_owned()).or_insert((now, now));
-        *checked = now;
+        self.0.retain(|_, (_, checked_at)| now.saturating_duration_since(*checked_at) < 2 * QUARANTINE);
+        let (since, checked_at) = self.0.entry(node.to_owned()).or_insert((now, now));
+        *checked_at = now;
         QUARANTINE.saturating_sub(now.saturating_duration_since(*since))
     }
 
     /// Ends the node's quarantine.
-    fn found(&mut self, node: &str) {
+    fn remove(&mut self, node: &str) {
         self.0.remove(node);
     }
 }
@@ -79,13 +79,13 @@ impl Missing {
 /// Builds the controller for Pods without an existing node.
 pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (pods, nodes) = (cluster.pods(), cluster.nodes());
-    let (all, known) = (pods.store(), nodes.store());
+    let (pod_store, node_store) = (pods.store(), nodes.store());
     let controller = cluster
         .controller(NAME)
-        .watch(&pods, move |pod| if gc_reason(pod, &known).is_some() { vec![pod.key()] } else { Vec::new() })
+        .watch(&pods, move |pod| if gc_reason(pod, &node_store).is_some() { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
             Change::Added(node) | Change::Deleted(node) => {
-                all.by_index(POD_NODE, &node.key().name).iter().map(|pod| pod.key()).collect()
+                pod_store.by_index(POD_NODE, &node.key().name).iter().map(|pod| pod.key()).collect()
             }
             Change::Updated { .. } => Vec::new(),
         });
@@ -103,39 +103,39 @@ pub(crate) fn orphans(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
 impl Reconciler for Orphans {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(pod) = self.pods.get(key) else { return Ok(Action::Done) };
-        let Some(cause) = gc_reason(&pod, &self.nodes) else {
-            self.missing.lock().found(node_of(&pod));
+        let Some(reason) = gc_reason(&pod, &self.nodes) else {
+            self.missing.lock().remove(node_of(&pod));
             return Ok(Action::Done);
         };
-        let left = match cause {
-            Reason::NodeGone => self.missing.lock().quarantine(node_of(&pod), Instant::now()),
+        let remaining = match reason {
+            Reason::NodeDeleted => self.missing.lock().quarantine(node_of(&pod), Instant::now()),
             // A scheduler may be binding it right now.
             Reason::Unscheduled => {
                 let deleted = pod.metadata.deletion_timestamp.as_ref().map(|time| time.0).unwrap_or_default();
                 PERIOD.saturating_sub(self.clock.since(deleted))
             }
         };
-        if !left.is_zero() {
-            return Ok(Action::RequeueAfter(left));
+        if !remaining.is_zero() {
+            return Ok(Action::RequeueAfter(remaining));
         }
         // Confirm with the API server that the node is gone.
-        if cause == Reason::NodeGone && self.client.api::<Node>().get_opt(node_of(&pod)).await?.is_some() {
+        if reason == Reason::NodeDeleted && self.client.api::<Node>().get_opt(node_of(&pod)).await?.is_some() {
             return Ok(Action::RequeueAfter(QUARANTINE));
         }
-        self.collect(&pod, cause).await?;
+        self.collect(&pod, reason).await?;
         Ok(Action::Done)
     }
 }
 
 impl Orphans {
-    async fn collect(&self, pod: &Pod, cause: Reason) -> Result<(), Error> {
+    async fn collect(&self, pod: &Pod, reason: Reason) -> Result<(), Error> {
         let key = pod.key();
         let api = self.client.namespaced::<Pod>(&key.namespace);
-        let gone = |error: &Error| error.is_not_found() || error.is_conflict();
+        let is_deleted = |error: &Error| error.is_not_found() || error.is_conflict();
         if !pods::is_finished(pod) {
             // No kubelet will ever report its termination.
             let mut status = json!({"phase": "Failed"});
-            if cause == Reason::NodeGone {
+            if reason == Reason::NodeDeleted {
                 status["conditions"] = json!([PodCondition {
                     type_: "DisruptionTarget".to_owned(),
                     status: "True".to_owned(),
@@ -148,7 +148,7 @@ impl Orphans {
             }
             let patch = Patch::Strategic(json!({"metadata": {"uid": pod.uid()}, "status": status}));
             match api.patch_status(&key.name, &PatchParams::default(), &patch).await {
-                Err(error) if gone(&error) => return Ok(()),
+                Err(error) if is_deleted(&error) => return Ok(()),
                 other => drop(other?),
             }
         }
@@ -177,14 +177,14 @@ struct TerminatedPods {
 /// Builds the controller that keeps at most `--terminated-pod-gc-threshold` terminated Pods. It has a single key.
 pub(crate) fn terminated(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let threshold = usize::try_from(cluster.config.terminated_pod_gc_threshold).unwrap_or(usize::MAX);
-    let others = ["Pending", "Running", "Unknown"].map(|phase| format!("status.phase!={phase}")).join(",");
-    let pods = cluster.metadata(&ApiResource::of::<Pod>(), |informer| informer.fields(others).transform(strip));
-    let controller = cluster.leading(TERMINATED).quiet().reads(&pods).always(ObjectKey::cluster("pods"));
+    let selector = ["Pending", "Running", "Unknown"].map(|phase| format!("status.phase!={phase}")).join(",");
+    let pods = cluster.metadata(&ApiResource::of::<Pod>(), |informer| informer.fields(selector).transform(strip));
+    let controller = cluster.leader_controller(TERMINATED_NAME).quiet().reads(&pods).always(ObjectKey::cluster("pods"));
     let reconciler = TerminatedPods { client: cluster.client.clone(), pods: pods.store(), threshold };
     (controller, Arc::new(reconciler))
 }
 
-/// Only their age counts.
+/// Drops metadata that is not needed: only the Pod's age matters.
 fn strip(pod: &mut MetaObject) {
     pod.metadata.annotations = None;
     pod.metadata.labels = None;
@@ -192,7 +192,7 @@ fn strip(pod: &mut MetaObject) {
 }
 
 /// The Pods beyond the limit, oldest first.
-fn superfluous(mut terminated: Vec<Arc<MetaObject>>, threshold: usize) -> Vec<Arc<MetaObject>> {
+fn excess(mut terminated: Vec<Arc<MetaObject>>, threshold: usize) -> Vec<Arc<MetaObject>> {
     terminated.sort_by_cached_key(|pod| (pod.metadata.creation_timestamp.as_ref().map(|time| time.0), pod.key()));
     terminated.truncate(terminated.len().saturating_sub(threshold));
     terminated
@@ -202,10 +202,10 @@ fn superfluous(mut terminated: Vec<Arc<MetaObject>>, threshold: usize) -> Vec<Ar
 impl Reconciler for TerminatedPods {
     async fn reconcile(&self, _: &ObjectKey) -> Result<Action, ReconcileError> {
         if self.pods.len() > self.threshold {
-            for pod in superfluous(self.pods.list(), self.threshold) {
+            for pod in excess(self.pods.list(), self.threshold) {
                 match delete(&self.client, &*pod).await {
-                    Err(error) if error.is_claim_lost() => return Err(error.into()),
-                    Err(error) => tracing::warn!(pod = %pod.key(), %error, "cannot collect"),
+                    Err(error) if error.is_lease_lost() => return Err(error.into()),
+                    Err(error) => tracing::warn!(pod = %pod.key(), %error, "failed to delete terminated Pod"),
                     Ok(()) => {}
                 }
             }
@@ -229,20 +229,20 @@ mod tests {
         };
         assert_eq!(gc_reason(&pod("n1", false), &nodes), None);
         assert_eq!(gc_reason(&pod("n1", true), &nodes), None);
-        assert_eq!(gc_reason(&pod("n9", false), &nodes), Some(Reason::NodeGone));
+        assert_eq!(gc_reason(&pod("n9", false), &nodes), Some(Reason::NodeDeleted));
         assert_eq!(gc_reason(&pod("", true), &nodes), Some(Reason::Unscheduled));
         assert_eq!(gc_reason(&pod("", false), &nodes), None);
     }
 
     #[test]
     fn the_quarantine_restarts_whenever_a_node_disappears() {
-        let (mut missing, start) = (Missing::default(), Instant::now());
+        let (mut missing, start) = (MissingNodes::default(), Instant::now());
         let at = |seconds| start + Duration::from_secs(seconds);
         assert_eq!(missing.quarantine("n", at(0)), QUARANTINE);
         assert_eq!(missing.quarantine("n", at(10)), Duration::from_secs(30));
         assert_eq!(missing.quarantine("n", at(40)), Duration::ZERO);
         // The node returned, and one of its Pods was reconciled.
-        missing.found("n");
+        missing.remove("n");
         assert_eq!(missing.quarantine("n", at(50)), QUARANTINE);
         // None of its Pods was reconciled.
         assert_eq!(missing.quarantine("n", at(500)), QUARANTINE);
@@ -256,7 +256,7 @@ mod tests {
             Arc::new(serde_json::from_value(json!({"metadata": meta})).unwrap())
         };
         let names = |threshold| -> Vec<String> {
-            superfluous((0..5).map(pod).collect(), threshold).iter().map(|pod| pod.key().name).collect()
+            excess((0..5).map(pod).collect(), threshold).iter().map(|pod| pod.key().name).collect()
         };
         assert_eq!(names(3), ["p4", "p3"]);
         assert!(names(5).is_empty() && names(9).is_empty());

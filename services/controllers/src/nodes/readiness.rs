@@ -26,13 +26,13 @@ struct Readiness {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (pods, nodes) = (cluster.pods(), cluster.nodes());
-    let (all, known) = (pods.store(), nodes.store());
+    let (pod_store, node_store) = (pods.store(), nodes.store());
     let controller = cluster
         .controller(NAME)
-        .watch(&pods, move |pod| if is_stale_ready(pod, &known) { vec![pod.key()] } else { Vec::new() })
+        .watch(&pods, move |pod| if is_stale_ready(pod, &node_store) { vec![pod.key()] } else { Vec::new() })
         .depends_on(&nodes, move |change| match change {
             Change::Added(node) | Change::Updated { new: node, .. } if is_unresponsive(node) => {
-                let pods = all.by_index(POD_NODE, &node.key().name);
+                let pods = pod_store.by_index(POD_NODE, &node.key().name);
                 pods.iter().filter(|pod| pods::is_ready(pod)).map(|pod| pod.key()).collect()
             }
             _ => Vec::new(),

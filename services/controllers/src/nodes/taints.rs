@@ -26,18 +26,18 @@ pub(super) enum Eviction {
     /// The taint for its Ready condition may be added.
     Allowed,
     /// An existing taint may change, but none may be added.
-    Held,
+    Deferred,
     /// The taint is removed: all nodes appear down, so the fault is probably in the control plane.
     Suspended,
 }
 
-fn ready(node: &Node) -> &str {
+fn ready_status(node: &Node) -> &str {
     conditions::of_node(node, "Ready").map_or("", |c| c.status.as_str())
 }
 
 /// The NoExecute taint for the node's Ready condition.
-pub(super) fn evicting(node: &Node) -> Option<&'static str> {
-    match ready(node) {
+pub(super) fn eviction_taint(node: &Node) -> Option<&'static str> {
+    match ready_status(node) {
         "False" => Some(NOT_READY),
         "Unknown" => Some(UNREACHABLE),
         _ => None,
@@ -45,11 +45,11 @@ pub(super) fn evicting(node: &Node) -> Option<&'static str> {
 }
 
 /// Whether the node already has either NoExecute taint.
-pub(super) fn evicts(node: &Node) -> bool {
-    of(node).iter().any(|t| t.effect == NO_EXECUTE && matches!(t.key.as_str(), NOT_READY | UNREACHABLE))
+pub(super) fn has_eviction_taint(node: &Node) -> bool {
+    taints_of(node).iter().any(|t| t.effect == NO_EXECUTE && matches!(t.key.as_str(), NOT_READY | UNREACHABLE))
 }
 
-fn of(node: &Node) -> Vec<Taint> {
+fn taints_of(node: &Node) -> Vec<Taint> {
     node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default()
 }
 
@@ -64,33 +64,33 @@ fn is_managed(taint: &Taint) -> bool {
 
 /// The node's new taints, or `None` if they are unchanged.
 pub(super) fn plan(node: &Node, eviction: Eviction, now: Timestamp) -> Option<Vec<Taint>> {
-    let before = of(node);
-    let mut wanted: Vec<(&str, &str)> = Vec::new();
+    let before = taints_of(node);
+    let mut desired: Vec<(&str, &str)> = Vec::new();
     for (kind, status, taint) in BY_CONDITION {
         if conditions::of_node(node, kind).is_some_and(|c| c.status == status) {
-            wanted.push((taint, NO_SCHEDULE));
+            desired.push((taint, NO_SCHEDULE));
         }
     }
     if node.spec.as_ref().and_then(|s| s.unschedulable).unwrap_or(false) {
-        wanted.push((UNSCHEDULABLE, NO_SCHEDULE));
+        desired.push((UNSCHEDULABLE, NO_SCHEDULE));
     }
-    let may = match eviction {
+    let can_evict = match eviction {
         Eviction::Allowed => true,
-        Eviction::Held => evicts(node),
+        Eviction::Deferred => has_eviction_taint(node),
         Eviction::Suspended => false,
     };
     // A node keeps its not-ready taint until its first report.
     let unreported = conditions::of_node(node, "Ready").is_none();
-    if let Some(taint) = evicting(node).filter(|_| may) {
-        wanted.push((taint, NO_EXECUTE));
+    if let Some(taint) = eviction_taint(node).filter(|_| can_evict) {
+        desired.push((taint, NO_EXECUTE));
     }
-    let is_wanted = |t: &Taint| wanted.iter().any(|(key, effect)| *key == t.key && *effect == t.effect);
+    let is_desired = |t: &Taint| desired.iter().any(|(key, effect)| *key == t.key && *effect == t.effect);
     let mut after: Vec<Taint> = before
         .iter()
-        .filter(|t| !is_managed(t) || is_wanted(t) || (unreported && t.key == NOT_READY))
+        .filter(|t| !is_managed(t) || is_desired(t) || (unreported && t.key == NOT_READY))
         .cloned()
         .collect();
-    for (key, effect) in wanted {
+    for (key, effect) in desired {
         if !after.iter().any(|t| t.key == key && t.effect == effect) {
             after.push(Taint {
                 key: key.to_owned(),
@@ -124,24 +124,24 @@ mod tests {
 
     #[test]
     fn a_node_that_is_not_ready_gets_both_taints() {
-        let own = json!([{"key": "situation", "effect": "NoSchedule"}]);
-        let down = node("False", own.clone());
+        let custom = json!([{"key": "situation", "effect": "NoSchedule"}]);
+        let down = node("False", custom.clone());
         let expected = [
             "situation:NoSchedule",
             "node.kubernetes.io/not-ready:NoSchedule",
             "node.kubernetes.io/not-ready:NoExecute",
         ];
         assert_eq!(run(&down, Eviction::Allowed).unwrap(), expected);
-        assert_eq!(run(&down, Eviction::Held).unwrap(), expected[..2]);
-        assert_eq!(run(&node("True", own), Eviction::Allowed), None);
+        assert_eq!(run(&down, Eviction::Deferred).unwrap(), expected[..2]);
+        assert_eq!(run(&node("True", custom), Eviction::Allowed), None);
     }
 
     #[test]
     fn unknown_replaces_not_ready_at_once() {
         let tainted = json!([{"key": NOT_READY, "effect": "NoSchedule"}, {"key": NOT_READY, "effect": "NoExecute"}]);
         let expected = ["node.kubernetes.io/unreachable:NoSchedule", "node.kubernetes.io/unreachable:NoExecute"];
-        assert_eq!(run(&node("Unknown", tainted.clone()), Eviction::Held).unwrap(), expected);
-        assert_eq!(run(&node("True", tainted), Eviction::Held).unwrap(), Vec::<String>::new());
+        assert_eq!(run(&node("Unknown", tainted.clone()), Eviction::Deferred).unwrap(), expected);
+        assert_eq!(run(&node("True", tainted), Eviction::Deferred).unwrap(), Vec::<String>::new());
     }
 
     #[test]
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_did_not_report_keeps_its_first_taint() {
+    fn unreported_node_keeps_its_not_ready_taint() {
         let node: Node = serde_json::from_value(json!({"metadata": {},
             "spec": {"taints": [{"key": NOT_READY, "effect": "NoSchedule"}]}}))
         .unwrap();

@@ -37,7 +37,7 @@ struct Ttl {
 /// Builds the controller and its reconciler.
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let nodes = cluster.nodes();
-    let controller = cluster.leading(NAME).watch(&nodes, |node| vec![node.key()]);
+    let controller = cluster.leader_controller(NAME).watch(&nodes, |node| vec![node.key()]);
     let reconciler = Ttl { client: cluster.client.clone(), nodes: nodes.store(), step: AtomicUsize::new(0) };
     (controller, Arc::new(reconciler))
 }
@@ -48,11 +48,11 @@ impl Reconciler for Ttl {
         let Some(node) = self.nodes.get(key) else { return Ok(Action::Done) };
         let at = step(self.step.load(Ordering::Relaxed), self.nodes.len());
         self.step.store(at, Ordering::Relaxed);
-        let wanted = STEPS[at].2.to_string();
-        if node.metadata.annotations.as_ref().and_then(|a| a.get(ANNOTATION)) == Some(&wanted) {
+        let desired = STEPS[at].2.to_string();
+        if node.metadata.annotations.as_ref().and_then(|a| a.get(ANNOTATION)) == Some(&desired) {
             return Ok(Action::Done);
         }
-        let patch = Patch::Merge(json!({"metadata": {"annotations": {ANNOTATION: wanted}}}));
+        let patch = Patch::Merge(json!({"metadata": {"annotations": {ANNOTATION: desired}}}));
         match self.client.api::<Node>().patch(&key.name, &PatchParams::default(), &patch).await {
             Err(error) if error.is_not_found() => Ok(Action::Done),
             other => other.map(|_| Action::Done).map_err(Into::into),

@@ -18,9 +18,9 @@ const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
 pub(super) enum State {
     /// Few nodes are not ready.
     Normal,
-    /// Many are not.
+    /// Many nodes are not ready.
     Partial,
-    /// None is ready.
+    /// No node is ready.
     Full,
 }
 
@@ -31,7 +31,7 @@ struct Count {
 }
 
 impl Count {
-    fn of(&mut self, ready: bool) -> &mut usize {
+    fn counter_mut(&mut self, ready: bool) -> &mut usize {
         if ready { &mut self.ready } else { &mut self.not_ready }
     }
 }
@@ -41,12 +41,12 @@ impl Count {
 pub(super) struct Rates {
     pub(super) normal: f64,
     pub(super) secondary: f64,
-    pub(super) large: usize,
+    pub(super) large_size: usize,
     pub(super) threshold: f64,
 }
 
 /// The zone of a node.
-pub(super) fn of(node: &Node) -> String {
+pub(super) fn zone_of(node: &Node) -> String {
     let label = |name: &str| node.metadata.labels.as_ref().and_then(|l| l.get(name)).cloned().unwrap_or_default();
     format!("{}:\0:{}", label("topology.kubernetes.io/region"), label("topology.kubernetes.io/zone"))
 }
@@ -73,13 +73,13 @@ impl Zones {
         if let Some((zone, ready)) = self.nodes.remove(&name)
             && let Some(count) = self.counts.get_mut(&zone)
         {
-            *count.of(ready) -= 1;
+            *count.counter_mut(ready) -= 1;
         }
         if node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(EXCLUDED)) {
             return;
         }
-        let (zone, ready) = (of(node), conditions::of_node(node, "Ready").is_some_and(|c| c.status == "True"));
-        *self.counts.entry(zone.clone()).or_default().of(ready) += 1;
+        let (zone, ready) = (zone_of(node), conditions::of_node(node, "Ready").is_some_and(|c| c.status == "True"));
+        *self.counts.entry(zone.clone()).or_default().counter_mut(ready) += 1;
         self.nodes.insert(name, (zone, ready));
     }
 
@@ -87,10 +87,10 @@ impl Zones {
         let total = count.ready + count.not_ready;
         // Counts of nodes are far below 2^52.
         #[allow(clippy::cast_precision_loss, reason = "a count of nodes")]
-        let part = count.not_ready as f64 / total.max(1) as f64;
+        let not_ready_ratio = count.not_ready as f64 / total.max(1) as f64;
         match count {
             Count { ready: 0, not_ready: 1.. } => State::Full,
-            Count { not_ready: 3.., .. } if part >= self.rates.threshold => State::Partial,
+            Count { not_ready: 3.., .. } if not_ready_ratio >= self.rates.threshold => State::Partial,
             _ => State::Normal,
         }
     }
@@ -110,7 +110,7 @@ impl Zones {
         let size = self.counts.get(zone).map_or(0, |c| c.ready + c.not_ready);
         match self.state(zone) {
             State::Normal | State::Full => self.rates.normal,
-            State::Partial if size > self.rates.large => self.rates.secondary,
+            State::Partial if size > self.rates.large_size => self.rates.secondary,
             State::Partial => 0.0,
         }
     }
@@ -136,11 +136,11 @@ pub(super) fn transition(before: Option<bool>, disrupted: bool) -> Option<Transi
 
 /// When each zone's next node may be tainted.
 #[derive(Debug, Default)]
-pub(super) struct Limits {
+pub(super) struct RateLimiter {
     next: HashMap<String, Instant>,
 }
 
-impl Limits {
+impl RateLimiter {
     /// Takes the zone's next slot to taint a node, or returns when to retry.
     pub(super) fn try_acquire(&mut self, zones: &Zones, zone: &str, now: Instant) -> (Eviction, Option<Duration>) {
         if zones.is_full_disruption() {
@@ -148,10 +148,10 @@ impl Limits {
         }
         let rate = zones.rate(zone);
         if rate <= 0.0 {
-            return (Eviction::Held, None);
+            return (Eviction::Deferred, None);
         }
         match self.next.get(zone) {
-            Some(at) if *at > now => (Eviction::Held, Some(at.saturating_duration_since(now))),
+            Some(at) if *at > now => (Eviction::Deferred, Some(at.saturating_duration_since(now))),
             _ => {
                 self.next.insert(zone.to_owned(), now + Duration::from_secs_f64(1.0 / rate));
                 (Eviction::Allowed, None)
@@ -165,7 +165,7 @@ mod tests {
     use super::*;
     use serde_json::json;
 
-    const RATES: Rates = Rates { normal: 0.1, secondary: 0.01, large: 50, threshold: 0.55 };
+    const RATES: Rates = Rates { normal: 0.1, secondary: 0.01, large_size: 50, threshold: 0.55 };
 
     fn nodes(ready: usize, not_ready: usize) -> Vec<Arc<Node>> {
         (0..ready + not_ready).map(|n| node(n, if n < ready { "True" } else { "Unknown" })).collect()
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_check_is_no_transition() {
+    fn first_check_is_not_a_transition() {
         assert_eq!((transition(None, true), transition(None, false)), (None, None));
         assert_eq!((transition(Some(true), true), transition(Some(false), false)), (None, None));
         assert_eq!(
@@ -220,14 +220,14 @@ mod tests {
     }
 
     #[test]
-    fn nodes_are_tainted_one_after_another() {
+    fn tainting_is_rate_limited() {
         let zones = Zones::new(&nodes(5, 2), RATES);
-        let (mut limits, now) = (Limits::default(), Instant::now());
-        assert_eq!(limits.try_acquire(&zones, ":\0:", now), (Eviction::Allowed, None));
-        assert_eq!(limits.try_acquire(&zones, ":\0:", now), (Eviction::Held, Some(Duration::from_secs(10))));
-        assert_eq!(limits.try_acquire(&zones, ":\0:", now + Duration::from_secs(10)).0, Eviction::Allowed);
+        let (mut limiter, now) = (RateLimiter::default(), Instant::now());
+        assert_eq!(limiter.try_acquire(&zones, ":\0:", now), (Eviction::Allowed, None));
+        assert_eq!(limiter.try_acquire(&zones, ":\0:", now), (Eviction::Deferred, Some(Duration::from_secs(10))));
+        assert_eq!(limiter.try_acquire(&zones, ":\0:", now + Duration::from_secs(10)).0, Eviction::Allowed);
         let small = Zones::new(&nodes(2, 3), RATES);
-        assert_eq!(limits.try_acquire(&small, ":\0:", now), (Eviction::Held, None));
-        assert_eq!(limits.try_acquire(&Zones::new(&nodes(0, 3), RATES), ":\0:", now).0, Eviction::Suspended);
+        assert_eq!(limiter.try_acquire(&small, ":\0:", now), (Eviction::Deferred, None));
+        assert_eq!(limiter.try_acquire(&Zones::new(&nodes(0, 3), RATES), ":\0:", now).0, Eviction::Suspended);
     }
 }

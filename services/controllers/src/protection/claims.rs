@@ -7,7 +7,7 @@ use trireme_client::{
     Action, Change, Client, Controller, ListParams, Object, ObjectKey, ReconcileError, Reconciler, Store,
 };
 
-use super::{Step, concerns, plan, write};
+use super::{Step, needs_update, plan, write};
 use crate::cluster::{Cluster, POD_CLAIM};
 use crate::common::{owner, pods};
 use crate::slim::Pod;
@@ -26,15 +26,15 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let (claims, pods) = (cluster.claims(), cluster.pods());
     let controller = cluster
         .controller(NAME)
-        .watch(&claims, |claim| if concerns(claim, FINALIZER) { vec![claim.key()] } else { Vec::new() })
-        .watch_changes(&pods, released);
+        .watch(&claims, |claim| if needs_update(claim, FINALIZER) { vec![claim.key()] } else { Vec::new() })
+        .watch_changes(&pods, released_claims);
     let reconciler = Claims { client: cluster.client.clone(), claims: claims.store(), pods: pods.store() };
     (controller, Arc::new(reconciler))
 }
 
 /// The claims that a Pod's change may have released.
-fn released(change: &Change<Pod>) -> Vec<ObjectKey> {
-    let gone = match change {
+fn released_claims(change: &Change<Pod>) -> Vec<ObjectKey> {
+    let stopped = match change {
         Change::Added(_) => return Vec::new(),
         Change::Deleted(pod) => pod,
         // It was replaced by a Pod of the same name.
@@ -42,7 +42,7 @@ fn released(change: &Change<Pod>) -> Vec<ObjectKey> {
         Change::Updated { new, .. } if is_shut_down(new) => new,
         Change::Updated { .. } => return Vec::new(),
     };
-    pods::claims(gone).map(|claim| claim.key).collect()
+    pods::claims(stopped).map(|claim| claim.key).collect()
 }
 
 /// Whether the kubelet has finished with the Pod or it was force-deleted, so that only its finalizers remain.
@@ -53,25 +53,25 @@ fn is_shut_down(pod: &Pod) -> bool {
 /// Whether the Pod protects the claim. An unscheduled Pod does not, since a kubelet starts no Pod with a deleted claim.
 /// A terminated one does until it is gone, unless it is shut down and owns the claim, which it may be waiting for.
 fn uses(pod: &Pod, claim: &PersistentVolumeClaim) -> bool {
-    let is_placed = pod.spec.as_ref().and_then(|s| s.node_name.as_ref()).is_some_and(|node| !node.is_empty());
+    let is_scheduled = pod.spec.as_ref().and_then(|s| s.node_name.as_ref()).is_some_and(|node| !node.is_empty());
     let key = claim.key();
-    let is_held =
+    let is_protected =
         |ephemeral: bool| !ephemeral || (!is_shut_down(pod) && owner::is_controlled_by(&claim.metadata, pod.uid()));
-    is_placed && pods::claims(pod).any(|claimed| claimed.key == key && is_held(claimed.ephemeral))
+    is_scheduled && pods::claims(pod).any(|claim_ref| claim_ref.key == key && is_protected(claim_ref.ephemeral))
 }
 
 #[async_trait::async_trait]
 impl Reconciler for Claims {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(claim) = self.claims.get(key) else { return Ok(Action::Done) };
-        let known = self.pods.by_index(POD_CLAIM, &key.to_string());
-        let Some(step) = plan(&*claim, FINALIZER, || known.iter().any(|pod| uses(pod, &claim))) else {
+        let cached_pods = self.pods.by_index(POD_CLAIM, &key.to_string());
+        let Some(step) = plan(&*claim, FINALIZER, || cached_pods.iter().any(|pod| uses(pod, &claim))) else {
             return Ok(Action::Done);
         };
         if step == Step::Remove {
             // The informer may lack a Pod that was just scheduled, so confirm with the API server.
-            let all = self.client.namespaced::<Pod>(&key.namespace).list(&ListParams::default()).await?;
-            if all.items.iter().any(|pod| uses(pod, &claim)) {
+            let live_pods = self.client.namespaced::<Pod>(&key.namespace).list(&ListParams::default()).await?;
+            if live_pods.items.iter().any(|pod| uses(pod, &claim)) {
                 // Its deletion will queue the claim again.
                 return Ok(Action::Done);
             }
@@ -112,23 +112,23 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_on_a_node_uses_the_claims_it_names() {
-        let names = json!({"persistentVolumeClaim": {"claimName": "db"}});
+    fn scheduled_pod_uses_the_claims_it_references() {
+        let source = json!({"persistentVolumeClaim": {"claimName": "db"}});
         let db = claim("db", None);
-        assert!(uses(&pod("u", "n1", "Running", &names), &db));
-        assert!(!uses(&pod("u", "", "Pending", &names), &db), "no node starts it any more");
-        assert!(!uses(&pod("u", "n1", "Running", &names), &claim("other", None)));
-        let elsewhere = PersistentVolumeClaim {
+        assert!(uses(&pod("u", "n1", "Running", &source), &db));
+        assert!(!uses(&pod("u", "", "Pending", &source), &db), "an unscheduled Pod does not protect the claim");
+        assert!(!uses(&pod("u", "n1", "Running", &source), &claim("other", None)));
+        let other_namespace = PersistentVolumeClaim {
             metadata: k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta {
                 namespace: Some("other".into()),
                 ..db.metadata.clone()
             },
             ..db.clone()
         };
-        assert!(!uses(&pod("u", "n1", "Running", &names), &elsewhere));
-        // As upstream: until the pod is gone.
-        assert!(uses(&pod("u", "n1", "Succeeded", &names), &db));
-        assert!(uses(&shut_down(pod("u", "n1", "Running", &names), 0), &db));
+        assert!(!uses(&pod("u", "n1", "Running", &source), &other_namespace));
+        // As upstream, a finished Pod counts until it is removed.
+        assert!(uses(&pod("u", "n1", "Succeeded", &source), &db));
+        assert!(uses(&shut_down(pod("u", "n1", "Running", &source), 0), &db));
     }
 
     #[test]
@@ -136,22 +136,22 @@ mod tests {
         let ephemeral = json!({"ephemeral": {"volumeClaimTemplate": {"spec": {}}}});
         let running = pod("u", "n1", "Running", &ephemeral);
         assert!(uses(&running, &claim("web-data", Some("u"))));
-        assert!(!uses(&running, &claim("web-data", Some("v"))), "another pod's");
-        assert!(!uses(&running, &claim("web-data", None)), "owned by another Pod of the same name");
+        assert!(!uses(&running, &claim("web-data", Some("v"))), "owned by another Pod of the same name");
+        assert!(!uses(&running, &claim("web-data", None)), "not owned by any Pod");
         assert!(uses(&shut_down(running.clone(), 30), &claim("web-data", Some("u"))));
         assert!(!uses(&shut_down(running, 0), &claim("web-data", Some("u"))));
     }
 
     #[test]
     fn pod_termination_enqueues_its_claims() {
-        let names = json!({"persistentVolumeClaim": {"claimName": "db"}});
-        let of = |uid: &str| Arc::new(pod(uid, "n1", "Running", &names));
+        let source = json!({"persistentVolumeClaim": {"claimName": "db"}});
+        let pod_with = |uid: &str| Arc::new(pod(uid, "n1", "Running", &source));
         let db = [ObjectKey::new("ns", "db")];
-        assert_eq!(released(&Change::Deleted(of("u"))), db);
-        assert_eq!(released(&Change::Updated { old: of("u"), new: of("v") }), db);
-        let down = Arc::new(shut_down((*of("u")).clone(), 0));
-        assert_eq!(released(&Change::Updated { old: of("u"), new: down }), db);
-        assert!(released(&Change::Updated { old: of("u"), new: of("u") }).is_empty());
-        assert!(released(&Change::Added(of("u"))).is_empty());
+        assert_eq!(released_claims(&Change::Deleted(pod_with("u"))), db);
+        assert_eq!(released_claims(&Change::Updated { old: pod_with("u"), new: pod_with("v") }), db);
+        let terminated = Arc::new(shut_down((*pod_with("u")).clone(), 0));
+        assert_eq!(released_claims(&Change::Updated { old: pod_with("u"), new: terminated }), db);
+        assert!(released_claims(&Change::Updated { old: pod_with("u"), new: pod_with("u") }).is_empty());
+        assert!(released_claims(&Change::Added(pod_with("u"))).is_empty());
     }
 }

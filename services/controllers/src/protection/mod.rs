@@ -7,7 +7,7 @@ pub(crate) mod usage;
 pub(crate) mod volumes;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use trireme_client::{Api, Error, Known, Object, PostParams};
+use trireme_client::{Api, Error, Object, PostParams, TypedResource};
 
 /// What to do with an object's finalizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,18 +18,18 @@ enum Step {
     Remove,
 }
 
-fn has(meta: &ObjectMeta, finalizer: &str) -> bool {
-    meta.finalizers.iter().flatten().any(|one| one == finalizer)
+fn has_finalizer(meta: &ObjectMeta, finalizer: &str) -> bool {
+    meta.finalizers.iter().flatten().any(|name| name == finalizer)
 }
 
-/// Whether it is deleted and has the finalizer, or is not deleted and lacks it.
-fn concerns(object: &impl Object, finalizer: &str) -> bool {
-    object.is_deleting() == has(object.meta(), finalizer)
+/// Whether the object is terminating and has the finalizer, or is live and lacks it.
+fn needs_update(object: &impl Object, finalizer: &str) -> bool {
+    object.is_deleting() == has_finalizer(object.meta(), finalizer)
 }
 
 /// The planner. It calls `is_used` only when that matters.
 fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -> Option<Step> {
-    match (concerns(object, finalizer), object.is_deleting()) {
+    match (needs_update(object, finalizer), object.is_deleting()) {
         (true, true) => (!is_used()).then_some(Step::Remove),
         (true, false) => Some(Step::Add),
         (false, _) => None,
@@ -37,19 +37,19 @@ fn plan(object: &impl Object, finalizer: &str, is_used: impl FnOnce() -> bool) -
 }
 
 /// The object to write.
-fn after<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
+fn with_step<K: Object>(object: &K, finalizer: &str, step: Step) -> K {
     let mut next = object.clone();
-    let all = next.meta_mut().finalizers.get_or_insert_default();
+    let finalizers = next.meta_mut().finalizers.get_or_insert_default();
     match step {
-        Step::Add => all.push(finalizer.to_owned()),
-        Step::Remove => all.retain(|one| one != finalizer),
+        Step::Add => finalizers.push(finalizer.to_owned()),
+        Step::Remove => finalizers.retain(|name| name != finalizer),
     }
     next
 }
 
-async fn write<K: Known>(api: &Api<K>, object: &K, finalizer: &str, step: Step) -> Result<(), Error> {
+async fn write<K: TypedResource>(api: &Api<K>, object: &K, finalizer: &str, step: Step) -> Result<(), Error> {
     // The update is conditional on the cached version.
-    match api.update(&PostParams::default(), &after(object, finalizer, step)).await {
+    match api.update(&PostParams::default(), &with_step(object, finalizer, step)).await {
         Err(error) if error.is_not_found() => Ok(()),
         other => other.map(drop),
     }
@@ -82,11 +82,11 @@ mod tests {
     }
 
     #[test]
-    fn the_finalizers_of_others_stay() {
-        let of = |volume: PersistentVolume| volume.metadata.finalizers.unwrap();
+    fn other_finalizers_are_preserved() {
+        let finalizers_of = |volume: PersistentVolume| volume.metadata.finalizers.unwrap();
         let both = volume(true, &["example.com/mine", FINALIZER]);
-        assert_eq!(of(after(&both, FINALIZER, Step::Remove)), ["example.com/mine"]);
-        let one = volume(false, &["example.com/mine"]);
-        assert_eq!(of(after(&one, FINALIZER, Step::Add)), ["example.com/mine", FINALIZER]);
+        assert_eq!(finalizers_of(with_step(&both, FINALIZER, Step::Remove)), ["example.com/mine"]);
+        let foreign_only = volume(false, &["example.com/mine"]);
+        assert_eq!(finalizers_of(with_step(&foreign_only, FINALIZER, Step::Add)), ["example.com/mine", FINALIZER]);
     }
 }

@@ -1,4 +1,5 @@
-//! Maintains the `Unused` condition of bound PersistentVolumeClaims, whose transition time shows how long one has been idle.
+//! Maintains the `Unused` condition of bound PersistentVolumeClaims, whose transition time shows how long one has been
+//! idle.
 
 use std::sync::Arc;
 

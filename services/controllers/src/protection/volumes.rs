@@ -5,7 +5,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use trireme_client::{Action, Client, Controller, Object, ObjectKey, ReconcileError, Reconciler, Store};
 
-use super::{concerns, plan, write};
+use super::{needs_update, plan, write};
 use crate::cluster::Cluster;
 
 const NAME: &str = "persistentvolume-protection";
@@ -20,8 +20,8 @@ struct Volumes {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let volumes = cluster.volumes();
     let controller = cluster
-        .leading(NAME)
-        .watch(&volumes, |volume| if concerns(volume, FINALIZER) { vec![volume.key()] } else { Vec::new() });
+        .leader_controller(NAME)
+        .watch(&volumes, |volume| if needs_update(volume, FINALIZER) { vec![volume.key()] } else { Vec::new() });
     let reconciler = Volumes { client: cluster.client.clone(), volumes: volumes.store() };
     (controller, Arc::new(reconciler))
 }
@@ -49,7 +49,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn only_a_bound_volume_is_kept() {
+    fn only_a_bound_volume_is_protected() {
         let step = |phase: Option<&str>| {
             let volume: PersistentVolume = serde_json::from_value(json!({
                 "metadata": {"name": "v", "deletionTimestamp": "2026-01-01T00:00:00Z", "finalizers": [FINALIZER]},

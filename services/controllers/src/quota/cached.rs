@@ -3,7 +3,7 @@
 use k8s_openapi::api::core::v1::ResourceQuota;
 use serde::Deserialize;
 use tokio::time::Instant;
-use trireme_client::{Kept, MetaObject, ObjectKey};
+use trireme_client::{Cacheable, MetaObject, ObjectKey};
 use trireme_machinery::shard::Identity;
 
 /// A quota, and when this version was received.
@@ -28,7 +28,7 @@ impl From<ResourceQuota> for CachedQuota {
     }
 }
 
-impl Kept for CachedQuota {
+impl Cacheable for CachedQuota {
     fn identity(&self) -> Identity<'_> {
         self.quota.identity()
     }
@@ -43,19 +43,19 @@ impl Kept for CachedQuota {
 /// An object that is only counted.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(from = "MetaObject")]
-pub(super) struct Bare {
+pub(super) struct CountedObject {
     key: ObjectKey,
     uid: Box<str>,
     revision: i64,
 }
 
-impl From<MetaObject> for Bare {
+impl From<MetaObject> for CountedObject {
     fn from(object: MetaObject) -> Self {
         Self { key: object.key(), uid: object.uid().into(), revision: object.revision() }
     }
 }
 
-impl Kept for Bare {
+impl Cacheable for CountedObject {
     fn identity(&self) -> Identity<'_> {
         Identity { namespace: &self.key.namespace, name: &self.key.name, uid: &self.uid }
     }

@@ -1,9 +1,10 @@
 //! Recomputes the usage of ResourceQuotas when a counted object changes.
 //!
-//! The API server charges a write to the quota's status before storing it, so a charged object may not exist yet, or ever.
-//! Usage is therefore lowered only after the quota has been unchanged for a moment.
+//! The API server charges a write to the quota's status before storing it, so a charged object may not exist yet, or
+//! ever. Usage is therefore lowered only after the quota has been unchanged for a short time.
 //!
-//! The controller watches the resources that quotas name ([`sources`]), and restarts when they name a new one.
+//! The controller watches the resources that quotas reference ([`sources`]), and restarts when they reference a new
+//! one.
 
 mod cached;
 mod plan;
@@ -19,10 +20,10 @@ use parking_lot::Mutex;
 use serde_json::Value;
 use tokio::time::Instant;
 use trireme_client::{
-    Action, ApiResource, Client, Clock, Controller, Informer, Kept, ObjectKey, PostParams, ReconcileError, Reconciler,
-    Store,
+    Action, ApiResource, Cacheable, Client, Clock, Controller, Informer, ObjectKey, PostParams, ReconcileError,
+    Reconciler, Store,
 };
-use trireme_kinds::quota::{Evaluator, Surroundings};
+use trireme_kinds::quota::{Evaluator, EvaluatorContext};
 use trireme_machinery::resources::{self, Resources};
 
 use crate::cluster::Cluster;
@@ -35,18 +36,18 @@ const IN_FLIGHT_WINDOW: Duration = Duration::from_millis(500);
 /// Under continuous writes, usage is lowered after this time anyway.
 const MAX_DELAY: Duration = Duration::from_secs(5);
 /// How long to wait for a resource that cannot be listed.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs until dropped.
 pub(crate) async fn run(cluster: Cluster, workers: usize) {
     let quotas = cluster.in_shards::<CachedQuota>(&ApiResource::of::<ResourceQuota>(), |all| all);
     let mut sources = Sources::default();
     loop {
-        sources = sources.renewed(&cluster, &quotas).await;
+        sources = sources.refreshed(&cluster, &quotas).await;
         let (controller, reconciler) = controller(&cluster, &quotas, &sources);
         tokio::select! {
             () = controller.run(workers, reconciler) => {}
-            () = sources.outgrown(&cluster.client, &quotas) => {}
+            () = sources.wait_until_stale(&cluster.client, &quotas) => {}
         }
     }
 }
@@ -56,13 +57,13 @@ fn controller(
     quotas: &Informer<CachedQuota>,
     sources: &Sources,
 ) -> (Controller, Arc<dyn Reconciler>) {
-    let mut controller = cluster.controller(NAME).sync_timeout(TIMEOUT).watch(quotas, |quota| vec![quota.key()]);
+    let mut controller = cluster.controller(NAME).sync_timeout(SYNC_TIMEOUT).watch(quotas, |quota| vec![quota.key()]);
     let period = cluster.config.resource_quota_sync_period;
     if !period.is_zero() {
         controller = controller.resync(period);
     }
     for source in sources.iter() {
-        controller = source.wake(controller, &quotas.store());
+        controller = source.add_watch(controller, &quotas.store());
     }
     if let Some(devices) = &sources.devices {
         controller = controller.reads(&devices.classes).reads(&devices.pods);
@@ -86,7 +87,7 @@ struct Quotas {
     waiting: Mutex<HashMap<ObjectKey, Instant>>,
 }
 
-impl Surroundings for Quotas {
+impl EvaluatorContext for Quotas {
     fn now(&self) -> Timestamp {
         self.clock.now()
     }
@@ -109,51 +110,51 @@ impl Reconciler for Quotas {
             self.waiting.lock().remove(key);
             return Ok(Action::Done);
         };
-        if !self.sources.know(&cached) {
+        if !self.sources.covers(&cached) {
             // The controller is about to restart.
             return Ok(Action::Done);
         }
-        let pause = self.pause(key, &cached);
-        let later = pause.map_or(Action::Done, Action::RequeueAfter);
-        if pause.is_some() && plan::is_complete(&cached.quota) {
-            return Ok(later);
+        let delay = self.in_flight_delay(key, &cached);
+        let action = delay.map_or(Action::Done, Action::RequeueAfter);
+        if delay.is_some() && plan::is_complete(&cached.quota) {
+            return Ok(action);
         }
-        let counted = self.count(&cached).map_err(ReconcileError::other)?;
-        if let Some(status) = plan::status(&cached.quota, &counted, pause.is_some()) {
+        let usage = self.count(&cached).map_err(ReconcileError::other)?;
+        if let Some(status) = plan::status(&cached.quota, &usage, delay.is_some()) {
             // The update is conditional on the cached version.
             let updated = ResourceQuota { status: Some(status), ..cached.quota.clone() };
             let api = self.client.namespaced::<ResourceQuota>(&key.namespace);
             api.update_status(&PostParams::default(), &updated).await?;
         }
-        Ok(later)
+        Ok(action)
     }
 }
 
 impl Quotas {
     /// How long until the last charged write has either appeared or failed.
-    fn pause(&self, key: &ObjectKey, cached: &CachedQuota) -> Option<Duration> {
-        let left = IN_FLIGHT_WINDOW.checked_sub(cached.at.elapsed()).filter(|left| !left.is_zero());
+    fn in_flight_delay(&self, key: &ObjectKey, cached: &CachedQuota) -> Option<Duration> {
+        let remaining = IN_FLIGHT_WINDOW.checked_sub(cached.at.elapsed()).filter(|remaining| !remaining.is_zero());
         let mut waiting = self.waiting.lock();
-        let waits = left.filter(|_| waiting.entry(key.clone()).or_insert_with(Instant::now).elapsed() < MAX_DELAY);
-        if waits.is_none() {
+        let delay = remaining.filter(|_| waiting.entry(key.clone()).or_insert_with(Instant::now).elapsed() < MAX_DELAY);
+        if delay.is_none() {
             waiting.remove(key);
         }
-        waits
+        delay
     }
 
     /// The current usage of each limit that can be counted.
     fn count(&self, cached: &CachedQuota) -> Result<Resources, serde_json::Error> {
         let quota = serde_json::to_value(&cached.quota)?;
         let (mut used, mut unknown) = (Resources::new(), Vec::new());
-        // Other quotas may have added sources that this one does not name.
-        let is_named = |evaluator: &Evaluator| cached.limits().any(|limit| evaluator.looks_at(limit));
-        for source in self.sources.iter().filter(|source| is_named(source.evaluator())) {
+        // Other quotas may have added sources that this one does not reference.
+        let is_referenced = |evaluator: &Evaluator| cached.limits().any(|limit| evaluator.matches_limit(limit));
+        for source in self.sources.iter().filter(|source| is_referenced(source.evaluator())) {
             match source.used(&quota, cached.identity().namespace, self) {
-                Some(more) => resources::add(&mut used, &more),
+                Some(source_usage) => resources::add(&mut used, &source_usage),
                 None => unknown.push(source.evaluator()),
             }
         }
-        used.retain(|limit, _| !unknown.iter().any(|evaluator| evaluator.looks_at(limit)));
+        used.retain(|limit, _| !unknown.iter().any(|evaluator| evaluator.matches_limit(limit)));
         Ok(used)
     }
 }

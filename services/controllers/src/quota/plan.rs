@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaStatus};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Written;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::resources::Resources;
 
-type Amounts = BTreeMap<String, Written>;
+type Amounts = BTreeMap<String, ApiQuantity>;
 
-fn read(amounts: Option<&Amounts>) -> Resources {
-    let all = amounts.into_iter().flatten();
-    all.filter_map(|(limit, amount)| Some((limit.clone(), Quantity::parse(&amount.0).ok()?))).collect()
+fn parse_amounts(amounts: Option<&Amounts>) -> Resources {
+    let entries = amounts.into_iter().flatten();
+    entries.filter_map(|(limit, amount)| Some((limit.clone(), Quantity::parse(&amount.0).ok()?))).collect()
 }
 
 fn hard(quota: &ResourceQuota) -> Option<&Amounts> {
@@ -20,26 +20,26 @@ fn hard(quota: &ResourceQuota) -> Option<&Amounts> {
 
 /// Whether the status has all current limits, and a usage for each.
 pub(super) fn is_complete(quota: &ResourceQuota) -> bool {
-    let (hard, status) = (read(hard(quota)), quota.status.clone().unwrap_or_default());
-    let used = read(status.used.as_ref());
-    hard == read(status.hard.as_ref()) && hard.keys().all(|limit| used.contains_key(limit))
+    let (hard, status) = (parse_amounts(hard(quota)), quota.status.clone().unwrap_or_default());
+    let used = parse_amounts(status.used.as_ref());
+    hard == parse_amounts(status.hard.as_ref()) && hard.keys().all(|limit| used.contains_key(limit))
 }
 
 /// The quota's new status, or `None` if it is unchanged. Limits that could not be counted keep their usage. While
 /// charged writes may be in flight, usage is not lowered.
-pub(super) fn status(quota: &ResourceQuota, counted: &Resources, in_flight: bool) -> Option<ResourceQuotaStatus> {
+pub(super) fn status(quota: &ResourceQuota, usage: &Resources, in_flight: bool) -> Option<ResourceQuotaStatus> {
     let (hard, old) = (hard(quota), quota.status.clone().unwrap_or_default());
-    let known = read(old.used.as_ref());
-    let used = |limit: &String| match (known.get(limit), counted.get(limit)) {
-        (Some(before), Some(now)) if in_flight && before > now => Some(before),
-        (before, now) => now.or(before),
+    let old_used = parse_amounts(old.used.as_ref());
+    let used = |limit: &String| match (old_used.get(limit), usage.get(limit)) {
+        (Some(before), Some(current)) if in_flight && before > current => Some(before),
+        (before, current) => current.or(before),
     };
     let limits = hard.into_iter().flatten().map(|(limit, _)| limit);
     let used: Resources = limits.filter_map(|limit| Some((limit.clone(), used(limit)?.clone()))).collect();
-    if used == known && read(hard) == read(old.hard.as_ref()) {
+    if used == old_used && parse_amounts(hard) == parse_amounts(old.hard.as_ref()) {
         return None;
     }
-    let used = used.into_iter().map(|(limit, amount)| (limit, Written(amount.to_string()))).collect();
+    let used = used.into_iter().map(|(limit, amount)| (limit, ApiQuantity(amount.to_string()))).collect();
     Some(ResourceQuotaStatus { hard: hard.cloned(), used: Some(used) })
 }
 
@@ -53,8 +53,8 @@ mod tests {
         serde_json::from_value(json!({"metadata": {"name": "q"}, "spec": {"hard": hard}, "status": status})).unwrap()
     }
 
-    fn reported(quota: &ResourceQuota, counted: Value, in_flight: bool) -> Value {
-        serde_json::to_value(status(quota, &resources::read(&counted), in_flight)).unwrap()
+    fn reported(quota: &ResourceQuota, usage: Value, in_flight: bool) -> Value {
+        serde_json::to_value(status(quota, &resources::read(&usage), in_flight)).unwrap()
     }
 
     #[test]
@@ -62,15 +62,15 @@ mod tests {
         // Matches the recorded scenario `quota-hard-changed`.
         let first = quota(json!({"configmaps": "5"}), json!({}));
         assert!(!is_complete(&first));
-        let reported_first = reported(&first, json!({"configmaps": "1"}), true);
-        assert_eq!(reported_first, json!({"hard": {"configmaps": "5"}, "used": {"configmaps": "1"}}));
-        let changed = quota(json!({"configmaps": "7", "secrets": "2"}), reported_first);
+        let first_status = reported(&first, json!({"configmaps": "1"}), true);
+        assert_eq!(first_status, json!({"hard": {"configmaps": "5"}, "used": {"configmaps": "1"}}));
+        let changed = quota(json!({"configmaps": "7", "secrets": "2"}), first_status);
         assert!(!is_complete(&changed));
-        let reported_then = reported(&changed, json!({"configmaps": "1", "secrets": "0"}), true);
+        let second_status = reported(&changed, json!({"configmaps": "1", "secrets": "0"}), true);
         let expected =
             json!({"hard": {"configmaps": "7", "secrets": "2"}, "used": {"configmaps": "1", "secrets": "0"}});
-        assert_eq!(reported_then, expected);
-        let same = quota(json!({"configmaps": "7", "secrets": "2"}), reported_then);
+        assert_eq!(second_status, expected);
+        let same = quota(json!({"configmaps": "7", "secrets": "2"}), second_status);
         assert!(is_complete(&same));
         assert_eq!(reported(&same, json!({"configmaps": "1", "secrets": "0"}), false), Value::Null);
         let fewer = quota(json!({"secrets": "2"}), expected);
@@ -99,7 +99,8 @@ mod tests {
         let hard = json!({"count/widgets.example.com": "1", "pods": "5"});
         let unknown = quota(hard.clone(), json!({}));
         assert_eq!(reported(&unknown, json!({"pods": "0"}), false)["used"], json!({"pods": "0"}));
-        let known = quota(hard.clone(), json!({"hard": hard, "used": {"count/widgets.example.com": "1", "pods": "0"}}));
-        assert_eq!(reported(&known, json!({"pods": "0"}), false), Value::Null);
+        let with_usage =
+            quota(hard.clone(), json!({"hard": hard, "used": {"count/widgets.example.com": "1", "pods": "0"}}));
+        assert_eq!(reported(&with_usage, json!({"pods": "0"}), false), Value::Null);
     }
 }

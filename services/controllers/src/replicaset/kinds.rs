@@ -7,14 +7,14 @@ use k8s_openapi::api::core::v1::{
     ReplicationController, ReplicationControllerCondition, ReplicationControllerSpec, ReplicationControllerStatus,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use trireme_client::{Informer, Known};
+use trireme_client::{Informer, TypedResource};
 use trireme_machinery::labels::Selector;
 
 use crate::cluster::Cluster;
 use crate::common::selector;
 
 /// A kind that maintains a number of Pods from a template.
-pub(crate) trait Replicated: Known {
+pub(crate) trait Replicated: TypedResource {
     /// The controller's name.
     const NAME: &'static str;
     /// The source of its events.
@@ -42,7 +42,7 @@ impl Replicated for ReplicaSet {
     }
 
     fn selector(&self) -> Selector {
-        selector::of(&self.spec.selector)
+        selector::from_typed(&self.spec.selector)
     }
 
     fn as_set(&self) -> Cow<'_, ReplicaSet> {
@@ -77,7 +77,7 @@ impl Replicated for ReplicationController {
             spec: ReplicaSetSpec { min_ready_seconds, replicas, selector, template },
             status: self.status.clone().map(|status| ReplicaSetStatus {
                 available_replicas: status.available_replicas,
-                conditions: status.conditions.map(|all| all.into_iter().map(of_set).collect()),
+                conditions: status.conditions.map(|conditions| conditions.into_iter().map(to_set_condition).collect()),
                 fully_labeled_replicas: status.fully_labeled_replicas,
                 observed_generation: status.observed_generation,
                 ready_replicas: status.ready_replicas,
@@ -90,7 +90,9 @@ impl Replicated for ReplicationController {
     fn with_status(&self, status: ReplicaSetStatus) -> Self {
         let status = ReplicationControllerStatus {
             available_replicas: status.available_replicas,
-            conditions: status.conditions.map(|all| all.into_iter().map(of_controller).collect()),
+            conditions: status
+                .conditions
+                .map(|conditions| conditions.into_iter().map(to_controller_condition).collect()),
             fully_labeled_replicas: status.fully_labeled_replicas,
             observed_generation: status.observed_generation,
             ready_replicas: status.ready_replicas,
@@ -100,12 +102,12 @@ impl Replicated for ReplicationController {
     }
 }
 
-fn of_set(condition: ReplicationControllerCondition) -> ReplicaSetCondition {
+fn to_set_condition(condition: ReplicationControllerCondition) -> ReplicaSetCondition {
     let ReplicationControllerCondition { last_transition_time, message, reason, status, type_ } = condition;
     ReplicaSetCondition { last_transition_time, message, reason, status: Some(status), type_: Some(type_) }
 }
 
-fn of_controller(condition: ReplicaSetCondition) -> ReplicationControllerCondition {
+fn to_controller_condition(condition: ReplicaSetCondition) -> ReplicationControllerCondition {
     let ReplicaSetCondition { last_transition_time, message, reason, status, type_ } = condition;
     let (status, type_) = (status.unwrap_or_default(), type_.unwrap_or_default());
     ReplicationControllerCondition { last_transition_time, message, reason, status, type_ }
@@ -117,7 +119,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn a_replication_controller_is_a_set_and_keeps_all_of_its_status() {
+    fn replication_controller_round_trips_through_replica_set() {
         let controller: ReplicationController = serde_json::from_value(json!({
             "metadata": {"name": "web", "uid": "u", "generation": 2},
             "spec": {"replicas": 3, "minReadySeconds": 5, "selector": {"app": "web"},
@@ -130,9 +132,9 @@ mod tests {
         let set = controller.as_set();
         assert_eq!((set.spec.replicas, set.spec.min_ready_seconds), (Some(3), Some(5)));
         let other = std::collections::BTreeMap::from([("app".to_owned(), "db".to_owned())]);
-        let own = set.spec.template.as_ref().and_then(|t| t.metadata.as_ref()?.labels.clone());
-        assert!(controller.selector().matches(&own) && !controller.selector().matches(&Some(other)));
-        let same = controller.with_status(set.status.clone().unwrap());
-        assert_eq!(same, controller);
+        let labels = set.spec.template.as_ref().and_then(|t| t.metadata.as_ref()?.labels.clone());
+        assert!(controller.selector().matches(&labels) && !controller.selector().matches(&Some(other)));
+        let round_tripped = controller.with_status(set.status.clone().unwrap());
+        assert_eq!(round_tripped, controller);
     }
 }

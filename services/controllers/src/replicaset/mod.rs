@@ -9,16 +9,16 @@ use std::time::Duration;
 use trireme_client::{Action, Clock, Controller, ObjectKey, PostParams, ReconcileError, Reconciler, Store};
 
 use crate::cluster::{Cluster, OWNER, POD_CONTROLLER, candidate_pods};
-use crate::common::podmaker::{PodMaker, from_template};
+use crate::common::pod_control::{PodControl, from_template};
 use crate::common::{adopt, owner, pods};
 use crate::slim::Pod;
 use kinds::Replicated;
 
 /// When to check a set again if its first Pods never appear in the informer.
-const UNSEEN: Duration = Duration::from_secs(10);
+const FIRST_PODS_TIMEOUT: Duration = Duration::from_secs(10);
 
 struct Replicas<K> {
-    maker: PodMaker,
+    pod_control: PodControl,
     sets: Store<K>,
     pods: Store<Pod>,
     clock: Clock,
@@ -26,14 +26,14 @@ struct Replicas<K> {
 
 /// Builds the controller and the reconciler of a kind.
 pub(crate) fn controller<K: Replicated>(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
-    let maker = PodMaker { client: cluster.client.clone(), events: cluster.events(K::COMPONENT) };
+    let pod_control = PodControl { client: cluster.client.clone(), events: cluster.events(K::COMPONENT) };
     let (sets, pods) = (K::informer(cluster), cluster.pods());
-    let all = sets.store();
+    let set_store = sets.store();
     let controller = cluster
         .controller(K::NAME)
         .watch(&sets, |set| vec![set.key()])
-        .watch(&pods, move |pod| owner::concerned(pod, &all, K::selector));
-    let reconciler = Replicas { maker, sets: sets.store(), pods: pods.store(), clock: cluster.clock.clone() };
+        .watch(&pods, move |pod| owner::affected_keys(pod, &set_store, K::selector));
+    let reconciler = Replicas { pod_control, sets: sets.store(), pods: pods.store(), clock: cluster.clock.clone() };
     (controller, Arc::new(reconciler))
 }
 
@@ -41,38 +41,41 @@ pub(crate) fn controller<K: Replicated>(cluster: &Cluster) -> (Controller, Arc<d
 impl<K: Replicated> Reconciler for Replicas<K> {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(object) = self.sets.get(key) else { return Ok(Action::Done) };
-        let (set, wanted) = (object.as_set(), object.selector());
-        let known = candidate_pods(&self.pods, &*object);
-        let first = known.is_empty() && set.status.as_ref().is_none_or(|status| status.replicas == 0);
-        let (active, inactive): (Vec<_>, Vec<_>) = known.into_iter().partition(|p| pods::is_active(p));
-        let sorted = owner::sort(&*object, &wanted, active);
-        let active = adopt::settle(&self.maker.client, &*object, sorted).await?;
-        let terminating = K::COUNTS_TERMINATING
-            .then(|| owner::sort(&*object, &wanted, inactive).mine.iter().filter(|p| pods::is_terminating(p)).count());
+        let (set, selector) = (object.as_set(), object.selector());
+        let candidates = candidate_pods(&self.pods, &*object);
+        let is_initial = candidates.is_empty() && set.status.as_ref().is_none_or(|status| status.replicas == 0);
+        let (active, inactive): (Vec<_>, Vec<_>) = candidates.into_iter().partition(|p| pods::is_active(p));
+        let classified = owner::classify(&*object, &selector, active);
+        let active = adopt::claim(&self.pod_control.client, &*object, classified).await?;
+        let terminating = K::COUNTS_TERMINATING.then(|| {
+            owner::classify(&*object, &selector, inactive).owned.iter().filter(|p| pods::is_terminating(p)).count()
+        });
 
         let now = self.clock.now();
         let plan = plan::plan(&set, &active, &self.related(&*object), now);
         let template = set.spec.template.clone().unwrap_or_default();
         // A set that has changed meanwhile is already queued again.
-        let is_wanted = || {
+        let should_continue = || {
             let latest = self.sets.get(key);
             latest.is_some_and(|set| set.uid() == object.uid() && set.meta().generation == object.meta().generation)
         };
-        let managed = async {
-            self.maker.create(&*object, plan.create, is_wanted, |_| from_template(&template, &*object)).await?;
-            self.maker.delete(&*object, &plan.delete).await
+        let result = async {
+            self.pod_control
+                .create(&*object, plan.create, should_continue, |_| from_template(&template, &*object))
+                .await?;
+            self.pod_control.delete(&*object, &plan.delete).await
         }
         .await;
-        let failure = managed.as_ref().err().map(ToString::to_string);
-        if first && plan.create > 0 && failure.is_none() {
+        let failure = result.as_ref().err().map(ToString::to_string);
+        if is_initial && plan.create > 0 && failure.is_none() {
             // The new Pods will queue this key, and only that status is worth writing.
-            return Ok(Action::RequeueAfter(UNSEEN));
+            return Ok(Action::RequeueAfter(FIRST_PODS_TIMEOUT));
         }
         if let Some(status) = plan::status(&set, &active, terminating, failure.as_deref(), self.clock.now_seconds()) {
-            let api = self.maker.client.namespaced::<K>(&key.namespace);
+            let api = self.pod_control.client.namespaced::<K>(&key.namespace);
             api.update_status(&PostParams::default(), &object.with_status(status)).await?;
         }
-        managed?;
+        result?;
         Ok(plan::requeue_after(&set, &active, now).map_or(Action::Done, Action::RequeueAfter))
     }
 }

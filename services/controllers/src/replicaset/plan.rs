@@ -13,7 +13,7 @@ use crate::common::rank;
 use crate::common::{conditions::count, pods};
 use crate::slim::Pod;
 
-/// The most Pods that one reconciliation creates or deletes.
+/// The maximum number of Pods that one reconcile creates or deletes.
 const BURST: usize = 500;
 const REPLICA_FAILURE: &str = "ReplicaFailure";
 
@@ -26,25 +26,25 @@ pub(crate) struct Plan {
     pub(crate) delete: Vec<Arc<Pod>>,
 }
 
-/// Decides how many Pods to create or which to delete. `active` are the set's own; `related` those of every set with the
-/// same owner.
+/// Decides how many Pods to create or which to delete. `active` are the set's own; `related` those of every set with
+/// the same owner.
 pub(crate) fn plan(set: &ReplicaSet, active: &[Arc<Pod>], related: &[Arc<Pod>], now: Timestamp) -> Plan {
     if set.is_deleting() {
         return Plan::default();
     }
-    let wanted = wanted(set);
-    let surplus = active.len().saturating_sub(wanted).min(BURST);
+    let desired = desired_replicas(set);
+    let surplus = active.len().saturating_sub(desired).min(BURST);
     let delete = if surplus == 0 {
         Vec::new()
     } else {
-        let mut order = rank::order(active.to_vec(), related, now);
+        let mut order = rank::deletion_order(active.to_vec(), related, now);
         order.truncate(surplus);
         order
     };
-    Plan { create: wanted.saturating_sub(active.len()).min(BURST), delete }
+    Plan { create: desired.saturating_sub(active.len()).min(BURST), delete }
 }
 
-fn wanted(set: &ReplicaSet) -> usize {
+fn desired_replicas(set: &ReplicaSet) -> usize {
     let replicas = set.spec.replicas.unwrap_or(1);
     usize::try_from(replicas).unwrap_or(0)
 }
@@ -65,18 +65,23 @@ pub(crate) fn status(
     let old = set.status.clone().unwrap_or_default();
     let template = set.spec.template.as_ref().and_then(|t| t.metadata.as_ref()?.labels.as_ref());
     let labels = Selector::from_map(template.into_iter().flatten());
-    let many = |predicate: &dyn Fn(&Pod) -> bool| {
+    let count_if = |predicate: &dyn Fn(&Pod) -> bool| {
         i32::try_from(active.iter().filter(|p| predicate(p)).count()).unwrap_or(i32::MAX)
     };
     let min_ready = min_ready_seconds(set);
     let status = ReplicaSetStatus {
-        replicas: many(&|_| true),
-        fully_labeled_replicas: count(many(&|p| labels.matches(&p.metadata.labels))),
-        ready_replicas: count(many(&pods::is_ready)),
-        available_replicas: count(many(&|p| pods::is_available(p, min_ready, now))),
+        replicas: count_if(&|_| true),
+        fully_labeled_replicas: count(count_if(&|p| labels.matches(&p.metadata.labels))),
+        ready_replicas: count(count_if(&pods::is_ready)),
+        available_replicas: count(count_if(&|p| pods::is_available(p, min_ready, now))),
         terminating_replicas: terminating.map(|count| i32::try_from(count).unwrap_or(i32::MAX)),
         observed_generation: set.metadata.generation,
-        conditions: conditions(old.conditions.as_deref().unwrap_or_default(), failure, active.len() < wanted(set), now),
+        conditions: conditions(
+            old.conditions.as_deref().unwrap_or_default(),
+            failure,
+            active.len() < desired_replicas(set),
+            now,
+        ),
     };
     let comparable = |s: &ReplicaSetStatus| {
         let counts = [s.fully_labeled_replicas, s.ready_replicas, s.available_replicas].map(Option::unwrap_or_default);
@@ -153,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_status_counts() {
+    fn status_counts_replicas() {
         let pods =
             [pod("old", Some("2026-01-01T11:00:00Z")), pod("new", Some("2026-01-01T11:59:55Z")), pod("unready", None)];
         let mut set = set(3, 10);
@@ -170,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_a_condition_until_it_is_over() {
+    fn failure_condition_is_removed_on_recovery() {
         let mut set = set(1, 0);
         let failed = status(&set, &[], Some(0), Some("pods \"x\" is forbidden"), now()).unwrap();
         let condition = &failed.conditions.as_ref().unwrap()[0];
@@ -179,7 +184,7 @@ mod tests {
             (Some("ReplicaFailure"), Some("FailedCreate"))
         );
         set.status = Some(failed);
-        let healed = status(&set, &[], Some(0), None, now()).unwrap();
-        assert_eq!(healed.conditions, None);
+        let recovered = status(&set, &[], Some(0), None, now()).unwrap();
+        assert_eq!(recovered.conditions, None);
     }
 }

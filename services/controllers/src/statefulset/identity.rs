@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{self, PersistentVolumeClaim, PersistentVolumeCl
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use trireme_client::Object;
 
-use crate::common::{history, podmaker};
+use crate::common::{history, pod_control};
 
 /// The ordinals that should have a Pod.
 pub(super) fn ordinals(set: &StatefulSet) -> Range<i32> {
@@ -59,16 +59,16 @@ pub(super) fn claims(set: &StatefulSet, ordinal: i32) -> Vec<PersistentVolumeCla
 }
 
 pub(super) fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, revision: &str) -> v1::Pod {
-    let mut pod = podmaker::from_template(template, set);
+    let mut pod = pod_control::from_template(template, set);
     pod.metadata.name = Some(pod_name(set, ordinal));
     let pod_labels = pod.metadata.labels.get_or_insert_default();
     pod_labels.extend(labels(set, ordinal));
-    pod_labels.insert(history::HASH.to_owned(), revision.to_owned());
+    pod_labels.insert(history::HASH_LABEL.to_owned(), revision.to_owned());
 
     let spec = pod.spec.get_or_insert_default();
     spec.hostname.clone_from(&pod.metadata.name);
     spec.subdomain.clone_from(&set.spec.service_name);
-    let claimed = templates(set).map(|template| v1::Volume {
+    let claim_volumes = templates(set).map(|template| v1::Volume {
         name: template.key().name,
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
             claim_name: claim_name(set, template, ordinal),
@@ -82,6 +82,6 @@ pub(super) fn pod(set: &StatefulSet, ordinal: i32, template: &PodTemplateSpec, r
         .into_iter()
         .flatten()
         .filter(|volume| templates(set).all(|template| template.key().name != volume.name));
-    spec.volumes = Some(claimed.chain(others).collect());
+    spec.volumes = Some(claim_volumes.chain(others).collect());
     pod
 }

@@ -1,8 +1,8 @@
 //! StatefulSets: Pods with stable names and storage, started and updated in order.
 
 mod identity;
-mod members;
 mod plan;
+mod pod_control;
 mod retention;
 
 use std::collections::{BTreeMap, HashSet};
@@ -18,14 +18,14 @@ use trireme_machinery::codec::deep;
 
 use crate::cluster::{Cluster, candidate_pods};
 use crate::common::effects::{ignore_not_found, slow_start};
-use crate::common::history::{self, Current};
+use crate::common::history::{self, CurrentRevision};
 use crate::common::{adopt, owner, pods, revisions, selector};
 use crate::slim::Pod;
-use members::Members;
 use plan::{Observed, Step};
+use pod_control::StatefulPodControl;
 
 struct StatefulSets {
-    members: Members,
+    pod_control: StatefulPodControl,
     sets: Store<StatefulSet>,
     pods: Store<Pod>,
     revisions: Store<ControllerRevision>,
@@ -35,23 +35,23 @@ struct StatefulSets {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (sets, pods, claims, revisions) =
         (cluster.stateful_sets(), cluster.pods(), cluster.claims(), cluster.revisions());
-    let (of_pod, of_claim, of_revision) = (sets.store(), sets.store(), sets.store());
-    let selector = |set: &StatefulSet| selector::of(&set.spec.selector);
+    let (sets_for_pod, sets_for_claim, sets_for_revision) = (sets.store(), sets.store(), sets.store());
+    let selector = |set: &StatefulSet| selector::from_typed(&set.spec.selector);
     let controller = cluster
         .controller("statefulset")
         .watch(&sets, |set| vec![set.key()])
-        .watch(&pods, move |pod| owner::concerned(pod, &of_pod, selector))
-        .watch(&revisions, move |revision| owner::concerned(revision, &of_revision, selector))
+        .watch(&pods, move |pod| owner::affected_keys(pod, &sets_for_pod, selector))
+        .watch(&revisions, move |revision| owner::affected_keys(revision, &sets_for_revision, selector))
         .depends_on(&claims, move |change| {
             let claim = change.object().key();
-            of_claim
+            sets_for_claim
                 .in_namespace(&claim.namespace)
                 .iter()
                 .filter(|set| identity::is_claim_of(set, &claim.name))
                 .map(|set| set.key())
                 .collect()
         });
-    let members = Members {
+    let pod_control = StatefulPodControl {
         client: cluster.client.clone(),
         events: cluster.events("statefulset-controller"),
         claims: claims.store(),
@@ -59,7 +59,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (
         controller,
         Arc::new(StatefulSets {
-            members,
+            pod_control,
             sets: sets.store(),
             pods: pods.store(),
             revisions: revisions.store(),
@@ -72,7 +72,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
 impl Reconciler for StatefulSets {
     async fn reconcile(&self, key: &ObjectKey) -> Result<Action, ReconcileError> {
         let Some(set) = self.sets.get(key) else { return Ok(Action::Done) };
-        let (pods, history) = (self.own_pods(&set).await?, self.history(&set).await?);
+        let (pods, history) = (self.claim_pods(&set).await?, self.sync_history(&set).await?);
         let current_name = set.status.as_ref().and_then(|status| status.current_revision.as_ref());
         let current = history
             .old
@@ -91,65 +91,69 @@ impl Reconciler for StatefulSets {
         let status = Some(observed.status());
         if status != set.status {
             let updated = StatefulSet { status, ..(*set).clone() };
-            self.members.client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
+            self.pod_control.client.namespaced(&key.namespace).update_status(&PostParams::default(), &updated).await?;
         }
         if !set.is_deleting() {
             self.execute(&observed, current).await?;
             self.prune(&observed, &history.old).await?;
         }
-        let wait = pods::next_available(pods.values().map(|pod| &**pod), observed.min_ready_seconds(), observed.now);
-        Ok(wait.map_or(Action::Done, Action::RequeueAfter))
+        let delay = pods::next_available(pods.values().map(|pod| &**pod), observed.min_ready_seconds(), observed.now);
+        Ok(delay.map_or(Action::Done, Action::RequeueAfter))
     }
 }
 
 impl StatefulSets {
-    /// Adopts and releases Pods. Returns the set's own by ordinal.
-    async fn own_pods(&self, set: &StatefulSet) -> Result<BTreeMap<i32, Arc<Pod>>, Error> {
+    /// Adopts and releases Pods. Returns the owned ones by ordinal.
+    async fn claim_pods(&self, set: &StatefulSet) -> Result<BTreeMap<i32, Arc<Pod>>, Error> {
         let ordinal = |pod: &Pod| identity::ordinal_of(set, &pod.key().name);
-        let mut sorted = owner::sort(set, &selector::of(&set.spec.selector), candidate_pods(&self.pods, set));
-        sorted.adopt.retain(|pod| ordinal(pod).is_some());
-        let own = adopt::settle(&self.members.client, set, sorted).await?;
-        Ok(own.into_iter().filter_map(|pod| Some((ordinal(&pod)?, pod))).collect())
+        let mut classified =
+            owner::classify(set, &selector::from_typed(&set.spec.selector), candidate_pods(&self.pods, set));
+        classified.adopt.retain(|pod| ordinal(pod).is_some());
+        let owned = adopt::claim(&self.pod_control.client, set, classified).await?;
+        Ok(owned.into_iter().filter_map(|pod| Some((ordinal(&pod)?, pod))).collect())
     }
 
-    /// Adopts revisions, and stores the one of the set's template.
-    async fn history(&self, set: &StatefulSet) -> Result<Current, Error> {
-        let client = &self.members.client;
-        let sorted =
-            owner::sort(set, &selector::of(&set.spec.selector), self.revisions.in_namespace(&set.key().namespace));
+    /// Adopts revisions, and stores the revision of the set's template.
+    async fn sync_history(&self, set: &StatefulSet) -> Result<CurrentRevision, Error> {
+        let client = &self.pod_control.client;
+        let classified = owner::classify(
+            set,
+            &selector::from_typed(&set.spec.selector),
+            self.revisions.in_namespace(&set.key().namespace),
+        );
         let collisions = set.status.as_ref().and_then(|status| status.collision_count).unwrap_or(0);
         let mut history =
-            history::current(set, &set.spec.template, Some(collisions), &adopt::settle(client, set, sorted).await?);
+            history::current(set, &set.spec.template, Some(collisions), &adopt::claim(client, set, classified).await?);
         // Unlike a DaemonSet's, these revisions carry their hash under a label that differs from the Pods'.
         let labels = history.revision.metadata.labels.get_or_insert_default();
-        if let Some(hash) = labels.remove(history::HASH) {
+        if let Some(hash) = labels.remove(history::HASH_LABEL) {
             labels.insert("controller.kubernetes.io/hash".to_owned(), hash);
         }
-        let collided = || {
+        let on_collision = || {
             let mut set = set.clone();
             set.status.get_or_insert_default().collision_count = Some(collisions + 1);
             set
         };
         if !set.is_deleting() {
-            revisions::store(client, set, &history, collided).await?;
+            revisions::store(client, set, &history, on_collision).await?;
         }
         Ok(history)
     }
 
     async fn execute(&self, observed: &Observed<'_>, current: &ControllerRevision) -> Result<(), ReconcileError> {
-        // A claim that is deleted on scale-down needs its owner before the Pod goes.
+        // A claim that is deleted on scale-down needs its owner before the Pod is deleted.
         for (ordinal, pod) in observed.pods {
-            self.members.repair(observed.set, *ordinal, pod).await?;
+            self.pod_control.repair(observed.set, *ordinal, pod).await?;
         }
         let mut steps = observed.steps().into_iter();
         for size in slow_start(steps.len()) {
-            let batch = steps.by_ref().take(size).map(|step| self.take(step, observed, current));
+            let batch = steps.by_ref().take(size).map(|step| self.execute_step(step, observed, current));
             join_all(batch).await.into_iter().collect::<Result<(), _>>()?;
         }
         Ok(())
     }
 
-    async fn take(
+    async fn execute_step(
         &self,
         step: Step,
         observed: &Observed<'_>,
@@ -157,13 +161,13 @@ impl StatefulSets {
     ) -> Result<(), ReconcileError> {
         let set = observed.set;
         match step {
-            Step::Delete(ordinal) => self.members.delete(set, &observed.pods[&ordinal]).await?,
+            Step::Delete(ordinal) => self.pod_control.delete(set, &observed.pods[&ordinal]).await?,
             Step::Create(ordinal) => {
-                let pod = match observed.stays_current(ordinal) {
+                let pod = match observed.uses_current_revision(ordinal) {
                     true => identity::pod(set, ordinal, &template_of(current)?, observed.current),
                     false => identity::pod(set, ordinal, &set.spec.template, observed.update),
                 };
-                self.members.create(set, ordinal, &pod).await?;
+                self.pod_control.create(set, ordinal, &pod).await?;
             }
         }
         Ok(())
@@ -176,7 +180,7 @@ impl StatefulSets {
         let limit = usize::try_from(observed.set.spec.revision_history_limit.unwrap_or(10)).unwrap_or(usize::MAX);
         let expired: Vec<_> =
             old.iter().rev().filter(|revision| !live.contains(&*revision.key().name)).skip(limit).collect();
-        let api = self.members.client.namespaced::<ControllerRevision>(observed.set.key().namespace);
+        let api = self.pod_control.client.namespaced::<ControllerRevision>(observed.set.key().namespace);
         for revision in expired {
             ignore_not_found(api.delete(&revision.key().name, &DeleteParams::uid(revision.uid())).await)?;
         }

@@ -8,13 +8,13 @@ use k8s_openapi::api::apps::v1::{RollingUpdateStatefulSetStrategy, StatefulSet, 
 use trireme_client::Object;
 
 use super::identity::ordinals;
-use crate::common::amounts::{length, scaled, total};
+use crate::common::amounts::{scaled, to_len, total};
 use crate::common::conditions::count;
 use crate::common::history::hash_of;
 use crate::common::pods;
 use crate::slim::Pod;
 
-/// The most Pods that one reconcile creates or deletes.
+/// The maximum number of Pods that one reconcile creates or deletes.
 const MAX_STEPS: usize = 500;
 
 /// A write to the Pod of an ordinal.
@@ -52,14 +52,14 @@ impl Observed<'_> {
             return self.replace(ordinal).into_iter().collect();
         }
         let Some(last) = condemned().next_back() else { return self.rolling_update() };
-        // An unavailable Pod goes only if all its predecessors are available.
-        let may_go =
+        // An unavailable Pod is deleted only if all its predecessors are available.
+        let can_delete =
             self.is_available(last) || condemned().all(|ordinal| ordinal == last || self.is_available(ordinal));
-        self.delete(last).filter(|_| may_go).into_iter().collect()
+        self.delete(last).filter(|_| can_delete).into_iter().collect()
     }
 
-    /// Creates a missing Pod, or deletes a finished one. The name is free only once the old Pod is gone from the API, so an
-    /// ordinal never has two Pods.
+    /// Creates a missing Pod, or deletes a finished one. The name is free only once the old Pod is gone from the API,
+    /// so an ordinal never has two Pods.
     fn replace(&self, ordinal: i32) -> Option<Step> {
         match self.pods.get(&ordinal) {
             None => Some(Step::Create(ordinal)),
@@ -83,20 +83,20 @@ impl Observed<'_> {
         let is_outdated =
             |ordinal: &i32| self.pods.get(ordinal).is_some_and(|pod| hash_of(&pod.metadata) != self.update);
         let outdated =
-            range.skip(length(self.strategy().and_then(|s| s.partition).unwrap_or(0))).rev().filter(is_outdated);
+            range.skip(to_len(self.strategy().and_then(|s| s.partition).unwrap_or(0))).rev().filter(is_outdated);
         let (available, unavailable): (Vec<_>, Vec<_>) = outdated.partition(|ordinal| self.is_available(*ordinal));
-        let chosen = unavailable.into_iter().chain(available.into_iter().take(length(budget)));
+        let chosen = unavailable.into_iter().chain(available.into_iter().take(to_len(budget)));
         chosen.filter_map(|ordinal| self.delete(ordinal)).take(MAX_STEPS).collect()
     }
 
     /// Whether a new Pod of this ordinal gets the current revision and not the update.
-    pub(super) fn stays_current(&self, ordinal: i32) -> bool {
-        let held_back = match self.strategy() {
+    pub(super) fn uses_current_revision(&self, ordinal: i32) -> bool {
+        let partition = match self.strategy() {
             _ if self.is_on_delete() => 0,
             Some(strategy) => strategy.partition.unwrap_or(0),
             None => self.count_of(self.current),
         };
-        self.current != self.update && ordinal - ordinals(self.set).start < held_back
+        self.current != self.update && ordinal - ordinals(self.set).start < partition
     }
 
     pub(super) fn status(&self) -> StatefulSetStatus {
@@ -155,7 +155,8 @@ mod tests {
     use super::Step::{Create, Delete};
     use super::*;
 
-    /// One letter per ordinal: `N` new and `O` old revision, in lower case if not ready; `t` terminating, `f` failed, `-` absent.
+    /// One letter per ordinal: `N` new and `O` old revision, in lower case if not ready; `t` terminating, `f` failed,
+    /// `-` absent.
     fn steps(spec: &Value, pods: &str) -> Vec<Step> {
         let pod = |letter: char| {
             let pod = json!({

@@ -9,8 +9,8 @@ use super::identity;
 use crate::common::owner;
 use crate::slim::Pod;
 
-/// The owner references that an ordinal's claim should have, or `None` if it stays as it is.
-pub(super) fn owners(
+/// The owner references that an ordinal's claim should have, or `None` if they are unchanged.
+pub(super) fn desired_owners(
     set: &StatefulSet,
     ordinal: i32,
     pod: Option<&Pod>,
@@ -32,7 +32,7 @@ pub(super) fn owners(
     (after.len() != before.len() || after.iter().any(|owner| !before.contains(owner))).then_some(after)
 }
 
-/// Whether the claim is going away with an earlier Pod of this name. A new Pod must wait for a new claim.
+/// Whether the claim is being deleted with an earlier Pod of this name. A new Pod must wait for a new claim.
 pub(super) fn is_condemned(claim: &PersistentVolumeClaim, pod: &str) -> bool {
     claim.is_deleting() || owner::controller_key::<Pod>(claim).is_some_and(|owner| owner.name == pod)
 }
@@ -62,8 +62,8 @@ mod tests {
             let mut claim = PersistentVolumeClaim::default();
             claim.metadata.owner_references =
                 Some(vec![OwnerReference { uid: before.into(), ..owner::reference_to(&set) }]);
-            let uids =
-                owners(&set, ordinal, Some(&pod), &claim).map(|all| all.into_iter().map(|o| o.uid).collect::<String>());
+            let uids = desired_owners(&set, ordinal, Some(&pod), &claim)
+                .map(|refs| refs.into_iter().map(|o| o.uid).collect::<String>());
             assert_eq!(uids.as_deref(), after, "{policy} {ordinal} {before}");
         }
     }

@@ -1,4 +1,5 @@
-//! Fills in Secrets of type `kubernetes.io/service-account-token`, and deletes those whose ServiceAccount is gone.
+//! Populates Secrets of type `kubernetes.io/service-account-token`, and deletes those whose ServiceAccount no longer
+//! exists.
 //!
 //! A key's name is `ACCOUNT/SECRET`, because a deleted Secret must still be removed from its account's `secrets`.
 
@@ -72,9 +73,9 @@ impl Reconciler for TokenSecrets {
         let api = self.client.namespaced(&key.namespace);
         match self.account_of(&secret).await? {
             Some(account) => {
-                let filled = self.fill(&secret, &account)?;
-                if filled.data != secret.data {
-                    ignore_not_found(api.update(&PostParams::default(), &filled).await)?;
+                let populated = self.populate(&secret, &account)?;
+                if populated.data != secret.data {
+                    ignore_not_found(api.update(&PostParams::default(), &populated).await)?;
                 }
             }
             None => ignore_not_found(api.delete(name, &DeleteParams::uid(secret.uid())).await)?,
@@ -88,20 +89,20 @@ impl TokenSecrets {
     async fn account_of(&self, secret: &Secret) -> Result<Option<Arc<ServiceAccount>>, Error> {
         let (namespace, name) = (secret.key().namespace, account_name(secret));
         let uid = annotation(&secret.metadata, ACCOUNT_UID).filter(|uid| !uid.is_empty());
-        let is_it = |account: &Arc<ServiceAccount>| uid.is_none_or(|uid| uid == account.uid());
-        if let Some(cached) = self.accounts.find(&namespace, name).filter(is_it) {
+        let has_uid = |account: &Arc<ServiceAccount>| uid.is_none_or(|uid| uid == account.uid());
+        if let Some(cached) = self.accounts.find(&namespace, name).filter(has_uid) {
             return Ok(Some(cached));
         }
-        Ok(self.client.namespaced(&namespace).get_opt(name).await?.map(Arc::new).filter(is_it))
+        Ok(self.client.namespaced(&namespace).get_opt(name).await?.map(Arc::new).filter(has_uid))
     }
 
-    /// The Secret with the current CA and whatever else it lacks. An existing token is never replaced.
-    fn fill(&self, secret: &Secret, account: &ServiceAccount) -> Result<Secret, ReconcileError> {
+    /// The Secret with the current CA and any missing fields. An existing token is never replaced.
+    fn populate(&self, secret: &Secret, account: &ServiceAccount) -> Result<Secret, ReconcileError> {
         let ObjectKey { namespace, name } = account.key();
         let lacks = |key| secret.data.as_ref().and_then(|data| data.get(key)).is_none_or(|value| value.0.is_empty());
-        let mut filled = secret.clone();
+        let mut populated = secret.clone();
         let mut set = |key: &str, value: &str| {
-            filled.data.get_or_insert_default().insert(key.to_owned(), ByteString(value.into()));
+            populated.data.get_or_insert_default().insert(key.to_owned(), ByteString(value.into()));
         };
         if let Some(root_ca) = &self.root_ca {
             set("ca.crt", root_ca);
@@ -120,8 +121,8 @@ impl TokenSecrets {
             });
             set("token", &self.signer.sign(&claims).map_err(|_| ReconcileError::other("failed to sign the token"))?);
         }
-        annotate(&mut filled.metadata, ACCOUNT_UID, account.uid());
-        Ok(filled)
+        annotate(&mut populated.metadata, ACCOUNT_UID, account.uid());
+        Ok(populated)
     }
 
     async fn remove_reference(&self, namespace: &str, account: &str, secret: &str) -> Result<(), Error> {

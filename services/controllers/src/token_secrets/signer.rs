@@ -33,12 +33,12 @@ impl Signer {
         };
         let message =
             [&json!({"alg": algorithm}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let random = SystemRandom::new();
+        let rng = SystemRandom::new();
         let signature = match self {
-            Self::Ecdsa(key) => key.sign(&random, message.as_bytes())?.as_ref().to_vec(),
+            Self::Ecdsa(key) => key.sign(&rng, message.as_bytes())?.as_ref().to_vec(),
             Self::Rsa(key) => {
                 let mut signature = vec![0; key.public().modulus_len()];
-                key.sign(&RSA_PKCS1_SHA256, &random, message.as_bytes(), &mut signature)?;
+                key.sign(&RSA_PKCS1_SHA256, &rng, message.as_bytes(), &mut signature)?;
                 signature
             }
         };

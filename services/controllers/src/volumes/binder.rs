@@ -17,10 +17,10 @@ use crate::cluster::{CLAIM_VOLUME, Cluster};
 use crate::common::pods;
 use crate::slim::Pod;
 
-const PROVISIONER: [&str; 2] =
+const PROVISIONER_ANNOTATIONS: [&str; 2] =
     ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
-/// Events expire, so a claim that stays Pending repeats why.
-const REPEAT_EVENT: Duration = Duration::from_secs(300);
+/// Events expire, so the event of a claim that stays Pending is repeated.
+const EVENT_REPEAT_INTERVAL: Duration = Duration::from_secs(300);
 
 struct Binder {
     client: Client,
@@ -34,7 +34,7 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     let (claims, volumes, classes) = (cluster.all_claims(), cluster.volumes(), cluster.storage_classes());
     let (for_volumes, for_classes) = (claims.store(), claims.store());
     let controller = cluster
-        .leading("persistentvolume-binder")
+        .leader_controller("persistentvolume-binder")
         .watch(&claims, |claim| vec![claim.key()])
         .depends_on(&volumes, move |change| affected_claims(change.object(), &for_volumes))
         .depends_on(&classes, move |_| {
@@ -50,12 +50,12 @@ pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>)
     (controller, Arc::new(binder))
 }
 
-/// The claims that name the volume, that it names, or that could be bound to it.
+/// The claims that reference the volume, that it references, or that could be bound to it.
 fn affected_claims(volume: &PersistentVolume, claims: &Store<PersistentVolumeClaim>) -> Vec<ObjectKey> {
-    let naming = claims.by_index(CLAIM_VOLUME, &volume.key().name);
+    let referencing = claims.by_index(CLAIM_VOLUME, &volume.key().name);
     let matching =
         claims.by_index(CLAIM_VOLUME, "").into_iter().filter(|claim| storage::is_available_for(volume, claim));
-    naming.into_iter().chain(matching).map(|claim| claim.key()).chain(claim_key(volume)).collect()
+    referencing.into_iter().chain(matching).map(|claim| claim.key()).chain(claim_key(volume)).collect()
 }
 
 #[async_trait::async_trait]
@@ -86,7 +86,7 @@ impl Reconciler for Binder {
                 self.set_status(&claim, binding::unbound_status(&claim, "Pending")).await?;
             }
         }
-        Ok(Action::RequeueAfter(REPEAT_EVENT))
+        Ok(Action::RequeueAfter(EVENT_REPEAT_INTERVAL))
     }
 }
 
@@ -134,9 +134,9 @@ impl Binder {
     }
 
     async fn provision(&self, claim: &PersistentVolumeClaim, provisioner: &str) -> Result<(), Error> {
-        if storage::annotation(&claim.metadata, PROVISIONER[0]) != Some(provisioner) {
+        if storage::annotation(&claim.metadata, PROVISIONER_ANNOTATIONS[0]) != Some(provisioner) {
             let mut annotated = claim.clone();
-            PROVISIONER.iter().for_each(|key| storage::annotate(&mut annotated.metadata, key, provisioner));
+            PROVISIONER_ANNOTATIONS.iter().for_each(|key| storage::annotate(&mut annotated.metadata, key, provisioner));
             self.api(claim).update(&PostParams::default(), &annotated).await?;
         }
         let message = format!(
@@ -148,13 +148,15 @@ impl Binder {
         Ok(())
     }
 
-    /// Records which Pods the claim waits for. They are listed, since the leader caches only the Pods of its own shards.
+    /// Records which Pods the claim waits for. They are listed, since the leader caches only the Pods of its own
+    /// shards.
     async fn report_consumers(&self, claim: &PersistentVolumeClaim) -> Result<(), Error> {
         let key = claim.key();
         let unscheduled = ListParams::default().fields("spec.nodeName=");
-        let listed = self.client.namespaced::<Pod>(&key.namespace).list(&unscheduled).await?;
-        let waits = |pod: &&Pod| !pods::is_finished(pod) && pods::claims(pod).any(|claimed| claimed.key == key);
-        let names: Vec<String> = listed.items.iter().filter(waits).map(|pod| pod.key().name).collect();
+        let pod_list = self.client.namespaced::<Pod>(&key.namespace).list(&unscheduled).await?;
+        let is_waiting =
+            |pod: &&Pod| !pods::is_finished(pod) && pods::claims(pod).any(|claim_ref| claim_ref.key == key);
+        let names: Vec<String> = pod_list.items.iter().filter(is_waiting).map(|pod| pod.key().name).collect();
         let (reason, message) = match names.as_slice() {
             [] => ("WaitForFirstConsumer", "waiting for first consumer to be created before binding".to_owned()),
             [name] => ("WaitForPodScheduled", format!("waiting for pod {name} to be scheduled")),

@@ -19,7 +19,7 @@ const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacit
 
 #[derive(Debug)]
 pub(super) enum Step {
-    /// Write whatever is missing of the binding to this volume.
+    /// Bind to this volume, or complete a partial binding.
     Bind(Arc<PersistentVolume>),
     /// The claim was created before there was a default class.
     SetClass(String),

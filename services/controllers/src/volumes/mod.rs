@@ -1,7 +1,8 @@
 //! Persistent volumes: binding claims, releasing volumes, and creating the claims of ephemeral volumes.
 //!
-//! A binding is two references, written in this order: the volume's `claimRef`, then the claim's `volumeName`. Every write
-//! names the version that it replaces, so a volume goes to one claim only, and an interrupted binding is resumed.
+//! A binding is two references, written in this order: the volume's `claimRef`, then the claim's `volumeName`. Every
+//! write is conditional on the resource version, so a volume is bound to only one claim, and an interrupted binding is
+//! resumed.
 
 pub(crate) mod binder;
 mod binding;

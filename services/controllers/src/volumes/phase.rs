@@ -51,7 +51,7 @@ fn release(volume: &PersistentVolume) -> Step {
         ("Released", "Recycle") => {
             Step::Fail { reason: "VolumeFailedRecycle", message: "No recycler plugin found for the volume!".to_owned() }
         }
-        ("Released", "Delete") => match why_undeletable(volume) {
+        ("Released", "Delete") => match deletion_error(volume) {
             Some(message) => Step::Fail { reason: "VolumeFailedDelete", message },
             None => Step::Nothing,
         },
@@ -60,7 +60,7 @@ fn release(volume: &PersistentVolume) -> Step {
 }
 
 /// `None` if deleting the volume is up to an external provisioner. There are no in-tree deleters.
-fn why_undeletable(volume: &PersistentVolume) -> Option<String> {
+fn deletion_error(volume: &PersistentVolume) -> Option<String> {
     let spec = volume.spec.as_ref()?;
     if let Some(provisioner) = annotation(&volume.metadata, PROVISIONED_BY).filter(|name| !name.is_empty()) {
         return provisioner
@@ -79,13 +79,14 @@ fn why_undeletable(volume: &PersistentVolume) -> Option<String> {
     }
 }
 
-/// The volume without its binding. A reservation by its author stays.
+/// The volume without its binding. A `claimRef` that the user set is preserved, without its UID.
 pub(super) fn unbound(volume: &PersistentVolume) -> PersistentVolume {
     let mut volume = volume.clone();
-    let was_chosen = volume.metadata.annotations.as_mut().and_then(|all| all.remove(BOUND_BY_CONTROLLER)).is_some();
+    let bound_by_controller =
+        volume.metadata.annotations.as_mut().and_then(|annotations| annotations.remove(BOUND_BY_CONTROLLER)).is_some();
     let reference = &mut volume.spec.get_or_insert_default().claim_ref;
     match reference {
-        Some(reference) if !was_chosen => reference.uid = None,
+        Some(reference) if !bound_by_controller => reference.uid = None,
         _ => *reference = None,
     }
     volume

@@ -22,13 +22,13 @@ struct Reclaimer {
 pub(crate) fn controller(cluster: &Cluster) -> (Controller, Arc<dyn Reconciler>) {
     let (claims, volumes) = (cluster.all_claims(), cluster.volumes());
     let cached = volumes.store();
-    let controller = cluster.leading("persistentvolume").watch(&volumes, |volume| vec![volume.key()]).depends_on(
-        &claims,
-        move |change| {
+    let controller = cluster
+        .leader_controller("persistentvolume")
+        .watch(&volumes, |volume| vec![volume.key()])
+        .depends_on(&claims, move |change| {
             let referring = cached.by_index(VOLUME_CLAIM, &change.object().key().to_string());
             referring.iter().map(|volume| volume.key()).collect()
-        },
-    );
+        });
     let reclaimer = Reclaimer {
         client: cluster.client.clone(),
         events: cluster.events(COMPONENT),
@@ -63,27 +63,28 @@ impl Reconciler for Reclaimer {
 }
 
 impl Reclaimer {
-    /// Releasing a volume can destroy its data, so only the API server is believed when the claim is missing.
+    /// Releasing a volume can destroy its data, so a claim that is missing from the cache is confirmed with the API
+    /// server.
     async fn claim_of(&self, volume: &PersistentVolume) -> Result<Option<Arc<PersistentVolumeClaim>>, Error> {
         let (Some(key), Some(uid)) = (claim_key(volume), claim_uid(volume)) else { return Ok(None) };
-        let is_it = |claim: &Arc<PersistentVolumeClaim>| claim.uid() == uid;
-        if let Some(cached) = self.claims.get(&key).filter(is_it) {
+        let has_uid = |claim: &Arc<PersistentVolumeClaim>| claim.uid() == uid;
+        if let Some(cached) = self.claims.get(&key).filter(has_uid) {
             return Ok(Some(cached));
         }
         let live = self.client.namespaced(&key.namespace).get_opt(&key.name).await?;
-        Ok(live.map(Arc::new).filter(is_it))
+        Ok(live.map(Arc::new).filter(has_uid))
     }
 
     fn report_mode_mismatch(&self, volume: &PersistentVolume, claim: &PersistentVolumeClaim) {
-        let on_volume = format!(
+        let volume_message = format!(
             "Cannot bind PersistentVolume to requested PersistentVolumeClaim {:?} due to incompatible volumeMode.",
             claim.key().name
         );
-        let on_claim = format!(
+        let claim_message = format!(
             "Cannot bind PersistentVolume {:?} to requested PersistentVolumeClaim due to incompatible volumeMode.",
             volume.key().name
         );
-        self.events.event(volume, EventType::Warning, "VolumeMismatch", on_volume);
-        self.events.event(claim, EventType::Warning, "VolumeMismatch", on_claim);
+        self.events.event(volume, EventType::Warning, "VolumeMismatch", volume_message);
+        self.events.event(claim, EventType::Warning, "VolumeMismatch", claim_message);
     }
 }

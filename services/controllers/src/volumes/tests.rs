@@ -70,9 +70,9 @@ fn a_reserved_volume_wins_then_the_fewest_access_modes_then_the_smallest() {
 #[test]
 fn a_delayed_claim_is_provisioned_only_once_a_node_is_selected() {
     let classes = [class("local", json!({"volumeBindingMode": "WaitForFirstConsumer"}))];
-    let of_class = json!({"spec": {"storageClassName": "local"}});
-    let free = [volume("free", "2Gi", of_class.clone())];
-    let mut claim = claim(of_class);
+    let local_class = json!({"spec": {"storageClassName": "local"}});
+    let free = [volume("free", "2Gi", local_class.clone())];
+    let mut claim = claim(local_class);
     assert_eq!(step(&claim, &free, &classes), "AwaitConsumer");
     storage::annotate(&mut claim.metadata, SELECTED_NODE, "n1");
     assert_eq!(step(&claim, &free, &classes), r#"Provision("example.com/disk")"#);
@@ -94,27 +94,28 @@ fn the_newest_default_class_applies_unless_the_claim_opted_out() {
 #[test]
 fn a_named_volume_must_fit_and_a_bound_claim_without_it_is_lost() {
     let mut claim = claim(json!({"spec": {"volumeName": "v"}}));
-    let taken = [volume("v", "2Gi", claimed_by(Some("other")))];
+    let bound_elsewhere = [volume("v", "2Gi", claimed_by(Some("other")))];
     assert_eq!(step(&claim, &[], &[]), "Pending(None)");
     assert_eq!(step(&claim, &[volume("v", "1Gi", json!({}))], &[]), "Pending(VolumeMismatch)");
-    assert_eq!(step(&claim, &taken, &[]), "Pending(FailedBinding)");
+    assert_eq!(step(&claim, &bound_elsewhere, &[]), "Pending(FailedBinding)");
     storage::annotate(&mut claim.metadata, BIND_COMPLETED, "yes");
     assert_eq!(step(&claim, &[], &[]), "Lost(ClaimLost)");
-    assert_eq!(step(&claim, &taken, &[]), "Lost(ClaimMisbound)");
+    assert_eq!(step(&claim, &bound_elsewhere, &[]), "Lost(ClaimMisbound)");
     assert_eq!(step(&claim, &[volume("v", "2Gi", json!({}))], &[]), "Bind(v)");
 }
 
 #[test]
-fn unbinding_undoes_only_what_the_controller_chose() {
+fn unbinding_preserves_a_user_set_claim_ref() {
     let claim = claim(json!({"spec": {"volumeName": "elsewhere"}}));
-    for (original, is_chosen) in [(volume("v", "2Gi", json!({})), true), (volume("v", "2Gi", claimed_by(None)), false)]
+    for (original, bound_by_controller) in
+        [(volume("v", "2Gi", json!({})), true), (volume("v", "2Gi", claimed_by(None)), false)]
     {
         let bound = storage::with_claim_ref(&original, &claim).unwrap();
-        assert_eq!(storage::annotation(&bound.metadata, BOUND_BY_CONTROLLER).is_some(), is_chosen);
+        assert_eq!(storage::annotation(&bound.metadata, BOUND_BY_CONTROLLER).is_some(), bound_by_controller);
         assert_eq!(storage::with_claim_ref(&bound, &claim), None);
         assert_eq!(phase::plan(&bound, Some(&claim)), phase::Step::Unbind);
         let unbound = phase::unbound(&bound);
-        assert_eq!(claim_ref(&unbound).is_none(), is_chosen);
+        assert_eq!(claim_ref(&unbound).is_none(), bound_by_controller);
         assert_eq!(phase::plan(&unbound, None), phase::Step::SetPhase("Available"));
     }
 }

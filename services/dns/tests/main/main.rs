@@ -1,5 +1,5 @@
 //! Tests of the cluster's names and of the wire protocol.
-#![allow(clippy::unwrap_used, clippy::expect_used, reason = "helpers of tests may fail like tests")]
+#![allow(clippy::unwrap_used, clippy::expect_used, reason = "test helpers may panic")]
 
 mod names;
 mod objects;

@@ -9,15 +9,15 @@ use crate::objects::zone;
 const NXDOMAIN: &[&str] = &["NXDOMAIN"];
 const NODATA: &[&str] = &["NODATA"];
 /// The expected result for a name outside the cluster.
-const ELSEWHERE: &[&str] = &["ELSEWHERE"];
+const FORWARDED: &[&str] = &["ELSEWHERE"];
 
 /// Sends each query (`NAME TYPE`, where a name without a trailing dot omits the cluster's domain) and compares the
 /// answers, each `NAME TTL IN TYPE DATA`, with additional records after a `+`.
 fn check(pod_names: PodNames, cases: &[(&str, &[&str])]) {
     let zone = zone(pod_names);
-    let whole = |line: &str| line.replace('@', ".cluster.local.");
+    let expand = |line: &str| line.replace('@', ".cluster.local.");
     for (question, expected) in cases {
-        let question = whole(question);
+        let question = expand(question);
         let (name, kind) = question.split_once(' ').unwrap();
         let kind: RecordType = kind.parse().unwrap();
         let actual = match zone.answer(&Name::from_ascii(name).unwrap(), kind) {
@@ -34,13 +34,13 @@ fn check(pod_names: PodNames, cases: &[(&str, &[&str])]) {
                 actual
             }
         };
-        let expected: Vec<String> = expected.iter().map(|line| whole(line)).collect();
+        let expected: Vec<String> = expected.iter().map(|line| expand(line)).collect();
         assert_eq!(actual, expected, "{question}");
     }
 }
 
 #[test]
-fn the_schema_has_a_version() {
+fn serves_the_schema_version() {
     // 2.2
     check(
         PodNames::Insecure,
@@ -90,8 +90,8 @@ fn a_service_with_a_cluster_ip() {
                     "1.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.0.8.b.d.0.1.0.0.2.ip6.arpa. 5 IN PTR six.default.svc@",
                 ],
             ),
-            ("9.9.3.10.in-addr.arpa. PTR", ELSEWHERE),
-            ("0.3.10.in-addr.arpa. PTR", ELSEWHERE),
+            ("9.9.3.10.in-addr.arpa. PTR", FORWARDED),
+            ("0.3.10.in-addr.arpa. PTR", FORWARDED),
         ],
     );
 }
@@ -145,7 +145,7 @@ fn a_headless_service() {
                 ],
             ),
             ("102.0.4.10.in-addr.arpa. PTR", &["102.0.4.10.in-addr.arpa. 5 IN PTR 10-4-0-102.headless.default.svc@"]),
-            ("103.0.4.10.in-addr.arpa. PTR", ELSEWHERE),
+            ("103.0.4.10.in-addr.arpa. PTR", FORWARDED),
         ],
     );
 }
@@ -153,7 +153,7 @@ fn a_headless_service() {
 #[test]
 fn external_name_services() {
     let foo = "foo.default.svc@ 5 IN CNAME www.example.com.";
-    let ring = "ring.default.svc@ 5 IN CNAME ring.default.svc@";
+    let cycle = "ring.default.svc@ 5 IN CNAME ring.default.svc@";
     check(
         PodNames::Insecure,
         &[
@@ -169,8 +169,8 @@ fn external_name_services() {
             ),
             // The code is that of the last name (RFC 6604).
             ("nowhere.default.svc@ A", &["nowhere.default.svc@ 5 IN CNAME gone.default.svc@", "NXDOMAIN"]),
-            ("ring.default.svc@ A", &[ring; 8]),
-            // What looks like an address is not resolved (Kubernetes' page on Services).
+            ("ring.default.svc@ A", &[cycle; 8]),
+            // An external name that looks like an IP address is not resolved (see Kubernetes' Service documentation).
             ("digits.default.svc@ A", NXDOMAIN),
         ],
     );
@@ -178,7 +178,7 @@ fn external_name_services() {
 
 /// Names are case-insensitive (2.1), and the query's case is preserved.
 #[test]
-fn any_case() {
+fn names_are_case_insensitive() {
     check(
         PodNames::Insecure,
         &[
@@ -210,22 +210,22 @@ fn empty_non_terminals_exist() {
             ("kubernetes.*.svc@ A", NXDOMAIN),
             ("*.headless.default.svc@ A", NXDOMAIN),
             ("a.b.c.kubernetes.default.svc@ A", NXDOMAIN),
-            ("www.example.com. A", ELSEWHERE),
-            ("local. A", ELSEWHERE),
-            ("notcluster.local. A", ELSEWHERE),
+            ("www.example.com. A", FORWARDED),
+            ("local. A", FORWARDED),
+            ("notcluster.local. A", FORWARDED),
         ],
     );
 }
 
 #[test]
 fn pods_by_address() {
-    let known = ("10-4-0-100.default.pod@ A", &["10-4-0-100.default.pod@ 5 IN A 10.4.0.100"][..]);
+    let existing = ("10-4-0-100.default.pod@ A", &["10-4-0-100.default.pod@ 5 IN A 10.4.0.100"][..]);
     let other = ("10-4-0-9.default.pod@ A", &["10-4-0-9.default.pod@ 5 IN A 10.4.0.9"][..]);
-    let always = [("default.pod@ A", NODATA), ("10-4-0-100.gone.pod@ A", NXDOMAIN), ("pet.default.pod@ A", NXDOMAIN)];
-    check(PodNames::Insecure, &[known, other, ("10-4-0-100.default.pod@ AAAA", NODATA)]);
-    check(PodNames::Verified, &[known, (other.0, NXDOMAIN), ("10-4-0-100.empty.pod@ A", NXDOMAIN)]);
-    check(PodNames::Disabled, &[(known.0, NXDOMAIN)]);
+    let common = [("default.pod@ A", NODATA), ("10-4-0-100.gone.pod@ A", NXDOMAIN), ("pet.default.pod@ A", NXDOMAIN)];
+    check(PodNames::Insecure, &[existing, other, ("10-4-0-100.default.pod@ AAAA", NODATA)]);
+    check(PodNames::Verified, &[existing, (other.0, NXDOMAIN), ("10-4-0-100.empty.pod@ A", NXDOMAIN)]);
+    check(PodNames::Disabled, &[(existing.0, NXDOMAIN)]);
     for pod_names in [PodNames::Insecure, PodNames::Verified, PodNames::Disabled] {
-        check(pod_names, &always);
+        check(pod_names, &common);
     }
 }

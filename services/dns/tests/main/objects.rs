@@ -4,7 +4,7 @@ use hickory_proto::rr::Name;
 use k8s_openapi::api::core::v1::{Namespace, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde::Deserialize;
-use trireme_dns::view::World;
+use trireme_dns::view::ClusterState;
 use trireme_dns::zone::{Options, PodNames, Zone};
 
 #[derive(Deserialize)]
@@ -17,7 +17,7 @@ struct Objects {
 
 pub(crate) fn zone(pod_names: PodNames) -> Zone {
     let objects: Objects = serde_saphyr::from_str(include_str!("objects.yaml")).unwrap();
-    let world = World::of(objects.services, objects.slices, objects.namespaces, objects.pods);
+    let cluster = ClusterState::of(objects.services, objects.slices, objects.namespaces, objects.pods);
     let domain = Name::from_ascii("cluster.local.").unwrap();
-    Zone::new(Options { domain, ttl: 5, server: "10.3.0.10".parse().unwrap(), pod_names }, world).unwrap()
+    Zone::new(Options { domain, ttl: 5, server: "10.3.0.10".parse().unwrap(), pod_names }, cluster).unwrap()
 }

@@ -12,7 +12,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::time::timeout;
 use trireme_dns::forward::{Forwarder, Upstreams};
-use trireme_dns::server::Names;
+use trireme_dns::server::DnsHandler;
 use trireme_dns::zone::PodNames;
 use trireme_testkit::poll::TIMEOUT;
 
@@ -47,7 +47,7 @@ impl Upstream {
         address
     }
 
-    fn answer(&self, question: &[u8], short: bool) -> Vec<u8> {
+    fn answer(&self, question: &[u8], is_udp: bool) -> Vec<u8> {
         self.queries.fetch_add(1, Ordering::SeqCst);
         let question = Message::from_vec(question).unwrap();
         let query = question.queries[0].clone();
@@ -56,7 +56,7 @@ impl Upstream {
         let address = |last| Record::from_rdata(query.name().clone(), 300, RData::A(A(Ipv4Addr::new(192, 0, 2, last))));
         match query.name().to_ascii().to_ascii_lowercase().as_str() {
             "www.example.com." => answer.add_answers([address(53)]),
-            "many.example.com." if short => {
+            "many.example.com." if is_udp => {
                 answer.metadata.truncation = true;
                 &mut answer
             }
@@ -84,7 +84,7 @@ async fn write(stream: &mut TcpStream, message: &[u8]) {
 }
 
 struct Fixture {
-    server: Server<Names>,
+    server: Server<DnsHandler>,
     address: SocketAddr,
     synced: Arc<AtomicBool>,
 }
@@ -92,9 +92,10 @@ struct Fixture {
 impl Fixture {
     async fn new(upstreams: Vec<SocketAddr>) -> Self {
         let synced = Arc::new(AtomicBool::new(true));
-        let (seen, forwarder) = (synced.clone(), Forwarder::new(Upstreams::Named(upstreams), Vec::new()));
-        let names = Names::new(zone(PodNames::Insecure), Arc::new(forwarder), move || seen.load(Ordering::SeqCst));
-        let (server, address) = names.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let (is_synced, forwarder) = (synced.clone(), Forwarder::new(Upstreams::Named(upstreams), Vec::new()));
+        let handler =
+            DnsHandler::new(zone(PodNames::Insecure), Arc::new(forwarder), move || is_synced.load(Ordering::SeqCst));
+        let (server, address) = handler.listen("127.0.0.1:0".parse().unwrap()).await.unwrap();
         Self { server, address, synced }
     }
 
@@ -131,13 +132,13 @@ fn addresses(message: &Message) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn the_clusters_names() {
+async fn resolves_cluster_names() {
     let fixture = Fixture::new(Vec::new()).await;
     let found = fixture.query("KUBERNETES.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&found), ["10.3.0.1"]);
-    let head = found.metadata;
-    assert_eq!((head.id, head.response_code, head.truncation), (7, ResponseCode::NoError, false));
-    assert!(head.authoritative && head.recursion_available && head.recursion_desired);
+    let header = found.metadata;
+    assert_eq!((header.id, header.response_code, header.truncation), (7, ResponseCode::NoError, false));
+    assert!(header.authoritative && header.recursion_available && header.recursion_desired);
     assert!(found.queries[0].name().eq_case(&Name::from_ascii("KUBERNETES.default.svc.cluster.local.").unwrap()));
 
     // A negative response carries the zone's SOA, which sets how long to cache it (RFC 2308).
@@ -152,26 +153,26 @@ async fn the_clusters_names() {
 
 #[tokio::test]
 async fn long_responses_are_truncated_over_udp_and_complete_over_tcp() {
-    let outside = Upstream::default().serve().await;
-    let fixture = Fixture::new(vec![outside]).await;
+    let upstream = Upstream::default().serve().await;
+    let fixture = Fixture::new(vec![upstream]).await;
     let mut question = question("many.example.com.", RecordType::A);
-    let cut = fixture.udp(&question).await;
-    assert!(cut.metadata.truncation && cut.answers.len() < 100 && cut.to_vec().unwrap().len() <= 512);
+    let truncated = fixture.udp(&question).await;
+    assert!(truncated.metadata.truncation && truncated.answers.len() < 100 && truncated.to_vec().unwrap().len() <= 512);
     let mut edns = Edns::new();
     edns.set_max_payload(4096);
     question.edns = Some(edns);
     let longer = fixture.udp(&question).await;
-    assert!(longer.metadata.truncation && longer.answers.len() > cut.answers.len());
+    assert!(longer.metadata.truncation && longer.answers.len() > truncated.answers.len());
     assert!(longer.edns.is_some() && longer.to_vec().unwrap().len() <= 1232);
-    let whole = fixture.tcp(&question).await;
-    assert!(!whole.metadata.truncation);
-    assert_eq!(whole.answers.len(), 100);
+    let complete = fixture.tcp(&question).await;
+    assert!(!complete.metadata.truncation);
+    assert_eq!(complete.answers.len(), 100);
 }
 
 #[tokio::test]
 async fn external_names_are_forwarded_and_cached() {
-    let outside = Upstream::default();
-    let first = outside.serve().await;
+    let upstream = Upstream::default();
+    let first = upstream.serve().await;
     // One of two resolvers is dead.
     let dead = UdpSocket::bind("127.0.0.1:0").await.unwrap();
     let fixture = Fixture::new(vec![dead.local_addr().unwrap(), first]).await;
@@ -179,10 +180,10 @@ async fn external_names_are_forwarded_and_cached() {
         let found = fixture.query("www.example.com.", RecordType::A).await;
         assert_eq!((addresses(&found), found.metadata.authoritative), (vec!["192.0.2.53".to_owned()], false));
     }
-    assert_eq!(outside.queries.load(Ordering::SeqCst), 1);
-    let gone = fixture.query("gone.example.com.", RecordType::A).await;
-    assert_eq!(gone.metadata.response_code, ResponseCode::NXDomain);
-    assert_eq!(gone.authorities[0].name.to_ascii(), "example.com.");
+    assert_eq!(upstream.queries.load(Ordering::SeqCst), 1);
+    let missing = fixture.query("gone.example.com.", RecordType::A).await;
+    assert_eq!(missing.metadata.response_code, ResponseCode::NXDomain);
+    assert_eq!(missing.authorities[0].name.to_ascii(), "example.com.");
     // 2.5: a CNAME comes with its target's records.
     let alias = fixture.query("foo.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!(addresses(&alias), ["192.0.2.53", "www.example.com."]);
@@ -190,23 +191,23 @@ async fn external_names_are_forwarded_and_cached() {
 }
 
 #[tokio::test]
-async fn without_another_resolver_other_names_fail() {
+async fn external_names_fail_without_an_upstream() {
     let fixture = Fixture::new(Vec::new()).await;
     assert_eq!(fixture.query("www.example.com.", RecordType::A).await.metadata.response_code, ResponseCode::ServFail);
 }
 
 #[tokio::test]
 async fn no_nxdomain_before_the_cache_has_synced() {
-    let outside = Upstream::default().serve().await;
-    let fixture = Fixture::new(vec![outside]).await;
+    let upstream = Upstream::default().serve().await;
+    let fixture = Fixture::new(vec![upstream]).await;
     fixture.synced.store(false, Ordering::SeqCst);
     for name in ["kubernetes", "gone"] {
         let answer = fixture.query(&format!("{name}.default.svc.cluster.local."), RecordType::A).await;
         assert_eq!((answer.metadata.response_code, answer.answers.len()), (ResponseCode::ServFail, 0));
     }
     // An upstream resolver would deny that a Service's address has a name.
-    let back = fixture.query("1.0.3.10.in-addr.arpa.", RecordType::PTR).await;
-    assert_eq!(back.metadata.response_code, ResponseCode::ServFail);
+    let reverse = fixture.query("1.0.3.10.in-addr.arpa.", RecordType::PTR).await;
+    assert_eq!(reverse.metadata.response_code, ResponseCode::ServFail);
     assert_eq!(addresses(&fixture.query("www.example.com.", RecordType::A).await), ["192.0.2.53"]);
 }
 
@@ -221,11 +222,11 @@ async fn unsupported_queries_are_rejected() {
     let mut notify = question(name, RecordType::SOA);
     notify.metadata.op_code = OpCode::Notify;
     assert_eq!(fixture.udp(&notify).await.metadata.response_code, ResponseCode::NotImp);
-    let mut future = question(name, RecordType::A);
+    let mut future_version = question(name, RecordType::A);
     let mut edns = Edns::new();
     edns.set_version(1);
-    future.edns = Some(edns);
+    future_version.edns = Some(edns);
     // This code has two names, and the decoder returns the other one.
-    assert_eq!(u16::from(fixture.udp(&future).await.metadata.response_code), u16::from(ResponseCode::BADVERS));
-    timeout(TIMEOUT, fixture.server.shutdown_gracefully()).await.expect("it ends").unwrap();
+    assert_eq!(u16::from(fixture.udp(&future_version).await.metadata.response_code), u16::from(ResponseCode::BADVERS));
+    timeout(TIMEOUT, fixture.server.shutdown_gracefully()).await.expect("the server shuts down").unwrap();
 }

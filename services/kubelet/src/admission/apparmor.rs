@@ -14,23 +14,24 @@ pub fn is_enabled() -> bool {
 
 /// The profile of a container: its own, else that of its annotation, else the Pod's.
 pub fn profile(pod: &Pod, container: &Container) -> Option<AppArmorProfile> {
-    let own = container.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
-    let annotated = || view::annotation(pod, &format!("{ANNOTATION}{}", container.name)).and_then(annotated);
-    let of_pod = || spec(pod).security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
-    own.or_else(annotated).or_else(of_pod)
+    let container_profile = container.security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
+    let annotation_profile =
+        || view::annotation(pod, &format!("{ANNOTATION}{}", container.name)).and_then(parse_annotation);
+    let pod_profile = || spec(pod).security_context.as_ref().and_then(|context| context.app_armor_profile.clone());
+    container_profile.or_else(annotation_profile).or_else(pod_profile)
 }
 
-fn annotated(value: &str) -> Option<AppArmorProfile> {
-    let of = |type_: &str, localhost_profile| AppArmorProfile { type_: type_.to_owned(), localhost_profile };
+fn parse_annotation(value: &str) -> Option<AppArmorProfile> {
+    let new_profile = |type_: &str, localhost_profile| AppArmorProfile { type_: type_.to_owned(), localhost_profile };
     match value {
-        "runtime/default" => Some(of("RuntimeDefault", None)),
-        "unconfined" => Some(of("Unconfined", None)),
-        _ => value.strip_prefix("localhost/").map(|name| of("Localhost", Some(name.to_owned()))),
+        "runtime/default" => Some(new_profile("RuntimeDefault", None)),
+        "unconfined" => Some(new_profile("Unconfined", None)),
+        _ => value.strip_prefix("localhost/").map(|name| new_profile("Localhost", Some(name.to_owned()))),
     }
 }
 
-/// Why a Pod may not run with its profiles.
-pub fn complaint(pod: &Pod, is_enabled: bool) -> Option<String> {
+/// Returns the rejection message if the Pod's AppArmor profiles cannot be enforced.
+pub fn rejection_message(pod: &Pod, is_enabled: bool) -> Option<String> {
     // A Pod that is already running was checked when it was admitted.
     if view::phase(pod) != "Pending" && !view::phase(pod).is_empty() {
         return None;
@@ -38,8 +39,8 @@ pub fn complaint(pod: &Pod, is_enabled: bool) -> Option<String> {
     let ephemeral = view::ephemeral_containers(pod);
     let all = spec(pod).containers.iter().chain(view::init_containers(pod)).chain(&ephemeral);
     let profiles: Vec<AppArmorProfile> = all.filter_map(|container| profile(pod, container)).collect();
-    let of_pod = spec(pod).security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
-    if !profiles.iter().chain(of_pod).any(|profile| profile.type_ != "Unconfined") {
+    let pod_profile = spec(pod).security_context.as_ref().and_then(|context| context.app_armor_profile.as_ref());
+    if !profiles.iter().chain(pod_profile).any(|profile| profile.type_ != "Unconfined") {
         return None;
     }
     if !is_enabled {
@@ -54,16 +55,28 @@ pub fn complaint(pod: &Pod, is_enabled: bool) -> Option<String> {
     })
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `rejection_message`")]
+pub fn complaint(pod: &Pod, is_enabled: bool) -> Option<String> {
+    rejection_message(pod, is_enabled)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn pod(of_pod: Option<&str>, own: Option<(&str, Option<&str>)>, annotation: Option<&str>) -> Pod {
+    fn pod(
+        pod_profile: Option<&str>,
+        container_profile: Option<(&str, Option<&str>)>,
+        annotation: Option<&str>,
+    ) -> Pod {
         let mut pod = serde_json::json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]}});
-        if let Some(type_) = of_pod {
+        if let Some(type_) = pod_profile {
             pod["spec"]["securityContext"] = serde_json::json!({"appArmorProfile": {"type": type_}});
         }
-        if let Some((type_, name)) = own {
+        if let Some((type_, name)) = container_profile {
             let profile = serde_json::json!({"type": type_, "localhostProfile": name});
             pod["spec"]["containers"][0]["securityContext"] = serde_json::json!({"appArmorProfile": profile});
         }
@@ -75,28 +88,30 @@ mod tests {
 
     #[test]
     fn a_profile_needs_apparmor_on_the_host() {
-        let without = Some("Cannot enforce AppArmor: AppArmor is not enabled on the host".to_owned());
+        let expected = Some("Cannot enforce AppArmor: AppArmor is not enabled on the host".to_owned());
         for spec in [
             pod(Some("RuntimeDefault"), None, None),
             pod(None, Some(("Localhost", Some("k8s-deny"))), None),
             pod(None, None, Some("localhost/k8s-deny")),
         ] {
-            assert_eq!(complaint(&spec, false), without);
-            assert_eq!(complaint(&spec, true), None);
+            assert_eq!(rejection_message(&spec, false), expected);
+            assert_eq!(rejection_message(&spec, true), None);
         }
-        for free in [pod(None, None, None), pod(Some("Unconfined"), None, None), pod(None, None, Some("unconfined"))] {
-            assert_eq!(complaint(&free, false), None);
+        for unconfined in
+            [pod(None, None, None), pod(Some("Unconfined"), None, None), pod(None, None, Some("unconfined"))]
+        {
+            assert_eq!(rejection_message(&unconfined, false), None);
         }
-        assert!(complaint(&pod(None, Some(("Localhost", Some(" "))), None), true).is_some());
+        assert!(rejection_message(&pod(None, Some(("Localhost", Some(" "))), None), true).is_some());
     }
 
     #[test]
     fn the_most_specific_profile_applies() {
-        let of = |pod: &Pod| profile(pod, &spec(pod).containers[0]).unwrap();
+        let profile_of = |pod: &Pod| profile(pod, &spec(pod).containers[0]).unwrap();
         let all = pod(Some("RuntimeDefault"), Some(("Unconfined", None)), Some("localhost/x"));
-        assert_eq!(of(&all).type_, "Unconfined");
+        assert_eq!(profile_of(&all).type_, "Unconfined");
         let annotated = pod(Some("RuntimeDefault"), None, Some("localhost/x"));
-        assert_eq!(of(&annotated).localhost_profile.as_deref(), Some("x"));
-        assert_eq!(of(&pod(Some("RuntimeDefault"), None, None)).type_, "RuntimeDefault");
+        assert_eq!(profile_of(&annotated).localhost_profile.as_deref(), Some("x"));
+        assert_eq!(profile_of(&pod(Some("RuntimeDefault"), None, None)).type_, "RuntimeDefault");
     }
 }

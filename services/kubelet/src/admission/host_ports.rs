@@ -4,10 +4,10 @@ use k8s_openapi::api::core::v1::{ContainerPort, Pod};
 
 /// Whether one of the Pod's host ports is also one of the other's.
 pub(super) fn conflict(pod: &Pod, other: &Pod) -> bool {
-    host_ports(pod).any(|wanted| host_ports(other).any(|used| overlap(wanted, used)))
+    host_ports(pod).any(|requested| host_ports(other).any(|used| overlap(requested, used)))
 }
 
-/// The ports of the containers that run for the Pod's whole life, which includes sidecars but no other init container.
+/// The host ports of regular containers and sidecars. Other init containers are excluded.
 fn host_ports(pod: &Pod) -> impl Iterator<Item = &ContainerPort> {
     let containers = pod.spec.iter().flat_map(|spec| {
         let sidecars = spec.init_containers.iter().flatten();
@@ -43,8 +43,8 @@ mod tests {
 
     #[test]
     fn ports_conflict_by_number_protocol_and_address() {
-        let with = |port: Value| pod(json!({"containers": [{"name": "c", "ports": [port]}]}));
-        let used = with(json!({"containerPort": 1, "hostPort": 80, "hostIP": "127.0.0.1", "protocol": "TCP"}));
+        let pod_with_port = |port: Value| pod(json!({"containers": [{"name": "c", "ports": [port]}]}));
+        let used = pod_with_port(json!({"containerPort": 1, "hostPort": 80, "hostIP": "127.0.0.1", "protocol": "TCP"}));
         for (port, conflicts) in [
             (json!({"containerPort": 2, "hostPort": 80}), true),
             (json!({"containerPort": 2, "hostPort": 80, "hostIP": "0.0.0.0"}), true),
@@ -54,18 +54,18 @@ mod tests {
             (json!({"containerPort": 1, "hostPort": 81}), false),
             (json!({"containerPort": 80}), false),
         ] {
-            assert_eq!(conflict(&with(port.clone()), &used), conflicts, "{port}");
+            assert_eq!(conflict(&pod_with_port(port.clone()), &used), conflicts, "{port}");
         }
     }
 
     #[test]
-    fn of_the_init_containers_only_sidecars_hold_ports() {
-        let with = |policy: Value| {
+    fn init_container_ports_count_only_for_sidecars() {
+        let pod_with_policy = |policy: Value| {
             let init = json!({"name": "i", "restartPolicy": policy, "ports": [{"containerPort": 1, "hostPort": 80}]});
             pod(json!({"containers": [], "initContainers": [init]}))
         };
-        let sidecar = with(json!("Always"));
+        let sidecar = pod_with_policy(json!("Always"));
         assert!(conflict(&sidecar, &sidecar));
-        assert!(!conflict(&with(Value::Null), &sidecar));
+        assert!(!conflict(&pod_with_policy(Value::Null), &sidecar));
     }
 }

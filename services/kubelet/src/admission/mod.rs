@@ -1,7 +1,7 @@
 //! Admission: whether a new Pod may run on this node.
 //!
-//! The scheduler does not see static Pods or Pods with a `nodeName`, and its view may be outdated. A Pod is also rejected
-//! if the node cannot confine it as its spec requires.
+//! The scheduler does not see static Pods or Pods with a `nodeName`, and its view may be outdated. A Pod is also
+//! rejected if the node cannot confine it as its spec requires.
 
 pub mod apparmor;
 mod host_ports;
@@ -38,8 +38,8 @@ pub struct NodeCapabilities<'a> {
     pub groups_policy: bool,
 }
 
-/// Why the Pod cannot run beside `others`, as far as that can be decided without the Node object.
-pub fn verdict(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
+/// Checks whether the Pod can run alongside `others`. Covers the checks that do not need the Node object.
+pub fn check_pod(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
     if is_finishing(pod) {
         return None;
     }
@@ -64,10 +64,10 @@ fn reject(reason: &str, message: impl Into<String>) -> Option<Rejection> {
 }
 
 fn check_confinement(pod: &Pod, node: NodeCapabilities<'_>) -> Option<Rejection> {
-    if let Some(message) = node.sysctls.complaint(pod) {
+    if let Some(message) = node.sysctls.rejection_message(pod) {
         return reject("SysctlForbidden", message);
     }
-    if let Some(message) = apparmor::complaint(pod, node.apparmor) {
+    if let Some(message) = apparmor::rejection_message(pod, node.apparmor) {
         return reject("AppArmor", message);
     }
     if security::groups_policy(pod) == SupplementalGroupsPolicy::Strict && !node.groups_policy {
@@ -116,6 +116,14 @@ fn predicate_failed(predicate: &str, detail: &str) -> Rejection {
     (predicate.to_owned(), format!("Predicate {predicate} failed: {detail}"))
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `check_pod`")]
+pub fn verdict(pod: &Pod, others: &[Arc<Pod>], node: NodeCapabilities<'_>) -> Option<Rejection> {
+    check_pod(pod, others, node)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -132,11 +140,11 @@ mod tests {
         let sysctls = sysctls::Allowlist::default();
         let node =
             NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
-        assert_eq!(verdict(&pod("1"), &[pod("1")], node), None);
-        let (reason, message) = verdict(&pod("1500m"), &[pod("1")], node).unwrap();
+        assert_eq!(check_pod(&pod("1"), &[pod("1")], node), None);
+        let (reason, message) = check_pod(&pod("1500m"), &[pod("1")], node).unwrap();
         assert_eq!(reason, "OutOfcpu");
         assert_eq!(message, "Node didn't have enough resource: cpu, requested: 1500, used: 1000, capacity: 2000");
-        assert_eq!(verdict(&pod("0"), &[pod("0"), pod("0")], node).unwrap().0, "OutOfpods");
+        assert_eq!(check_pod(&pod("0"), &[pod("0"), pod("0")], node).unwrap().0, "OutOfpods");
     }
 
     #[test]
@@ -160,8 +168,8 @@ mod tests {
             let pod = serde_json::json!({"metadata": {}, "spec": spec, "status": {"phase": phase}});
             Arc::new(serde_json::from_value(pod).unwrap())
         };
-        assert_eq!(verdict(&in_phase("Pending"), &[in_phase("Running")], node).unwrap().0, "NodePorts");
-        assert_eq!(verdict(&in_phase("Pending"), &[in_phase("Failed")], node), None);
+        assert_eq!(check_pod(&in_phase("Pending"), &[in_phase("Running")], node).unwrap().0, "NodePorts");
+        assert_eq!(check_pod(&in_phase("Pending"), &[in_phase("Failed")], node), None);
     }
 
     #[test]
@@ -170,7 +178,7 @@ mod tests {
         let sysctls = sysctls::Allowlist::new("6.1.0", &[]).unwrap();
         let node =
             NodeCapabilities { allocatable: &allocatable, sysctls: &sysctls, apparmor: false, groups_policy: false };
-        let able = NodeCapabilities { apparmor: true, groups_policy: true, ..node };
+        let capable = NodeCapabilities { apparmor: true, groups_policy: true, ..node };
         for (context, rejection) in [
             (
                 serde_json::json!({"sysctls": [{"name": "kernel.msgmax", "value": "1"}]}),
@@ -192,9 +200,9 @@ mod tests {
                 let mut pod = (*pod("1")).clone();
                 pod.metadata.annotations = Some([(view::CONFIG_SOURCE.to_owned(), source.to_owned())].into());
                 pod.spec.as_mut().unwrap().security_context = Some(serde_json::from_value(context.clone()).unwrap());
-                let (reason, message) = verdict(&pod, &[], node).unwrap();
+                let (reason, message) = check_pod(&pod, &[], node).unwrap();
                 assert_eq!((reason.as_str(), message.as_str()), rejection);
-                assert_eq!(verdict(&pod, &[], able).is_none(), rejection.0 != "SysctlForbidden");
+                assert_eq!(check_pod(&pod, &[], capable).is_none(), rejection.0 != "SysctlForbidden");
             }
         }
     }

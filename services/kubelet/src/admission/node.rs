@@ -12,7 +12,7 @@ use trireme_client::placement::{node_term, tolerates};
 use trireme_machinery::quantity::Quantity;
 use trireme_machinery::resources::{self, Resources};
 
-/// Why the Node does not accept the Pod beside `others`. Static Pods run regardless of the Node object.
+/// Checks whether the Pod can run on the Node alongside `others`. Static Pods run regardless of the Node object.
 pub(crate) fn check(pod: &Pod, others: &[Arc<Pod>], node: &Node) -> Option<Rejection> {
     if !is_new(pod) || view::is_static(pod) {
         return None;
@@ -42,10 +42,12 @@ fn matches_affinity(pod: &Pod, node: &Node) -> bool {
     let required = affinity.and_then(|affinity| affinity.required_during_scheduling_ignored_during_execution.as_ref());
     let mut selector = spec(pod).node_selector.iter().flatten();
     selector.all(|(key, value)| labels.get(key) == Some(value))
-        && required.is_none_or(|any| any.node_selector_terms.iter().any(|term| node_term(term).matches(name, labels)))
+        && required.is_none_or(|required| {
+            required.node_selector_terms.iter().any(|term| node_term(term).matches(name, labels))
+        })
 }
 
-/// `NoSchedule` taints bind only the scheduler.
+/// Considers only `NoExecute` taints; `NoSchedule` applies only to the scheduler.
 fn tolerates_taints(pod: &Pod, node: &Node) -> bool {
     let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     let mut evicting = taints.filter(|taint| taint.effect == "NoExecute");
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_must_fit_beside_those_of_other_pods() {
+    fn requests_of_other_pods_count_against_allocatable() {
         let requesting = |name: &str, amount: &str| {
             Arc::new(pod(json!({"containers": [{"name": "c", "resources": {"requests": {name: amount}}}]})))
         };
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_started_pod_outlives_a_change_of_labels() {
+    fn started_pod_is_not_rejected_after_label_change() {
         let mut started = pod(json!({"nodeSelector": {"zone": "b"}}));
         started.status = serde_json::from_value(json!({"startTime": "2026-01-01T00:00:00Z"})).unwrap();
         assert_eq!(check(&started, &[], &node(Value::Null)), None);

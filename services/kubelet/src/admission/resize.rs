@@ -14,17 +14,17 @@ use std::sync::Arc;
 pub struct Pending {
     /// `Deferred` if it may fit later, otherwise `Infeasible`.
     pub reason: &'static str,
-    /// The resource that is short.
+    /// Names the insufficient resource.
     pub message: String,
 }
 
-/// Decides whether the requests of `wanted` fit beside the other Pods. A request that does not grow always fits.
-pub(crate) fn admit(wanted: &Pod, allocated: &Pod, others: &[Arc<Pod>], node: &Allocatable) -> Result<(), Pending> {
+/// Decides whether the requests of `desired` fit alongside the other Pods. A request that does not grow always fits.
+pub(crate) fn admit(desired: &Pod, allocated: &Pod, others: &[Arc<Pod>], node: &Allocatable) -> Result<(), Pending> {
     let resources = [("memory", false, node.memory), ("cpu", true, node.milli_cpu)];
-    let growing = resources.into_iter().filter(|(_, cpu, _)| pod_request(wanted, *cpu) > pod_request(allocated, *cpu));
+    let growing = resources.into_iter().filter(|(_, cpu, _)| pod_request(desired, *cpu) > pod_request(allocated, *cpu));
     let mut outcome = Ok(());
     for (name, cpu, capacity) in growing {
-        let requested = pod_request(wanted, cpu);
+        let requested = pod_request(desired, cpu);
         let active = others.iter().filter(|other| !view::is_terminal_phase(view::phase(other)));
         let used: i64 = active.map(|other| pod_request(other, cpu)).sum();
         if requested > capacity {
@@ -42,15 +42,15 @@ pub(crate) fn admit(wanted: &Pod, allocated: &Pod, others: &[Arc<Pod>], node: &A
     outcome
 }
 
-/// `wanted` with the resources of `allocated`. The API allows no change to the list of containers.
-pub(crate) fn with_resources_of(wanted: &Pod, allocated: &Pod) -> Pod {
-    let mut pod = wanted.clone();
+/// `desired` with the resources of `allocated`. The API allows no change to the list of containers.
+pub(crate) fn with_resources_of(desired: &Pod, allocated: &Pod) -> Pod {
+    let mut pod = desired.clone();
     let source = spec(allocated).containers.iter().chain(view::init_containers(allocated));
     for (container, old) in containers_mut(&mut pod).zip(source) {
         container.resources.clone_from(&old.resources);
     }
-    if let Some(own) = &mut pod.spec {
-        own.resources.clone_from(&spec(allocated).resources);
+    if let Some(pod_spec) = &mut pod.spec {
+        pod_spec.resources.clone_from(&spec(allocated).resources);
     }
     pod
 }
@@ -61,7 +61,9 @@ pub(crate) fn as_reported(pod: &Pod) -> Option<Pod> {
     let mut reported = pod.clone();
     for container in containers_mut(&mut reported) {
         let mut all = status.container_statuses.iter().chain(&status.init_container_statuses).flatten();
-        if let Some(resources) = all.find(|one| one.name == container.name).and_then(|one| one.resources.clone()) {
+        if let Some(resources) =
+            all.find(|status| status.name == container.name).and_then(|status| status.resources.clone())
+        {
             container.resources = Some(resources);
         }
     }

@@ -49,11 +49,11 @@ pub struct Allowlist {
 impl Allowlist {
     /// The safe sysctls of this kernel release (`/proc/sys/kernel/osrelease`), plus the given names or prefixes ending
     /// in `*`.
-    pub fn new(kernel: &str, unsafe_too: &[String]) -> Result<Self> {
+    pub fn new(kernel: &str, allowed_unsafe: &[String]) -> Result<Self> {
         let mut list = Self::default();
         let kernel = version(kernel);
         let safe = SAFE.iter().filter(|(_, since)| kernel >= *since).map(|(name, _)| *name);
-        for pattern in safe.chain(unsafe_too.iter().map(String::as_str)) {
+        for pattern in safe.chain(allowed_unsafe.iter().map(String::as_str)) {
             list.allow(pattern)?;
         }
         Ok(list)
@@ -62,24 +62,25 @@ impl Allowlist {
     fn allow(&mut self, pattern: &str) -> Result<()> {
         if !is_pattern(pattern) {
             return Err(Error::Config(format!(
-                "allowedUnsafeSysctls: sysctl \"{pattern}\" must have at most {MAX_NAME_LENGTH} characters and be names of lower \
-                 case letters, digits, - and _ between dots, with a * only at its end"
+                "allowedUnsafeSysctls: sysctl \"{pattern}\" must have at most {MAX_NAME_LENGTH} characters and consist of lower \
+                 case letters, digits, - and _ in dot-separated segments, with an optional trailing *"
             )));
         }
-        let normal = normalized(pattern);
-        let (name, is_prefix) = normal.split_once('*').map_or((normal.as_str(), false), |(prefix, _)| (prefix, true));
+        let canonical = normalized(pattern);
+        let (name, is_prefix) =
+            canonical.split_once('*').map_or((canonical.as_str(), false), |(prefix, _)| (prefix, true));
         let namespace = namespace(name).ok_or_else(|| {
             Error::Config(format!("allowedUnsafeSysctls: the sysctls \"{name}\" are not known to be namespaced"))
         })?;
-        let kind = if is_prefix { &mut self.prefixes } else { &mut self.names };
-        kind.insert(name.to_owned(), namespace);
+        let entries = if is_prefix { &mut self.prefixes } else { &mut self.names };
+        entries.insert(name.to_owned(), namespace);
         Ok(())
     }
 
-    /// Why a Pod may not run with its sysctls.
-    pub fn complaint(&self, pod: &Pod) -> Option<String> {
+    /// Returns the rejection message if the Pod sets a forbidden sysctl.
+    pub fn rejection_message(&self, pod: &Pod) -> Option<String> {
         let spec = spec(pod);
-        let shares = |namespace: &str| match namespace {
+        let shares_with_host = |namespace: &str| match namespace {
             "IPC" => spec.host_ipc == Some(true),
             "Net" => spec.host_network == Some(true),
             "User" => spec.host_users != Some(false),
@@ -90,7 +91,7 @@ impl Allowlist {
             let by_prefix = || self.prefixes.iter().find(|(prefix, _)| name.starts_with(prefix.as_str()));
             match self.names.get(&name).or_else(|| by_prefix().map(|(_, namespace)| namespace)) {
                 None => Some(format!("forbidden sysctl: \"{name}\" not allowlisted")),
-                Some(namespace) if shares(namespace) => {
+                Some(namespace) if shares_with_host(namespace) => {
                     Some(format!("forbidden sysctl: \"{name}\" not allowed with host {namespace} enabled"))
                 }
                 Some(_) => None,
@@ -99,7 +100,7 @@ impl Allowlist {
     }
 }
 
-/// A name with dots between its parts, also if it was written with slashes (and dots within the parts).
+/// Converts a slash-separated name, whose parts may contain dots, to the dot-separated form.
 pub fn normalized(name: &str) -> String {
     match name.find(['.', '/']) {
         Some(at) if name.as_bytes()[at] == b'/' => name
@@ -120,7 +121,7 @@ fn namespace(name: &str) -> Option<&'static str> {
             .into_iter()
             .find(|(prefix, _)| name.starts_with(prefix))
     };
-    NAMESPACED.into_iter().find(|(known, _)| *known == name).or_else(prefixed).map(|(_, namespace)| namespace)
+    NAMESPACED.into_iter().find(|(candidate, _)| *candidate == name).or_else(prefixed).map(|(_, namespace)| namespace)
 }
 
 fn is_pattern(pattern: &str) -> bool {
@@ -142,15 +143,25 @@ fn version(release: &str) -> (u32, u32) {
     (numbers.next().unwrap_or_default(), numbers.next().unwrap_or_default())
 }
 
+// === Deprecated aliases ===
+
+impl Allowlist {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `rejection_message`")]
+    pub fn complaint(&self, pod: &Pod) -> Option<String> {
+        self.rejection_message(pod)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn complaint(list: &Allowlist, spec: serde_json::Value, name: &str) -> Option<String> {
+    fn rejection_message(list: &Allowlist, spec: serde_json::Value, name: &str) -> Option<String> {
         let mut spec = spec;
         spec["containers"] = serde_json::json!([]);
         spec["securityContext"] = serde_json::json!({"sysctls": [{"name": name, "value": "1"}]});
-        list.complaint(&serde_json::from_value(serde_json::json!({"spec": spec})).unwrap())
+        list.rejection_message(&serde_json::from_value(serde_json::json!({"spec": spec})).unwrap())
     }
 
     // Expected: upstream's pkg/kubelet/sysctl/allowlist_test.go and its messages.
@@ -159,23 +170,28 @@ mod tests {
         let allowed = ["kernel.msg*", "net.*"].map(str::to_owned);
         assert!(Allowlist::new("6.1.0", &["kernel.sem".to_owned()]).is_ok());
         let list = Allowlist::new("6.1.0-18-amd64", &allowed[1..]).unwrap();
-        let plain = || serde_json::json!({});
+        let empty_spec = || serde_json::json!({});
         for good in ["kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net/ipv4/tcp_rmem", "net.a.b"] {
-            assert_eq!(complaint(&list, plain(), good), None, "{good}");
+            assert_eq!(rejection_message(&list, empty_spec(), good), None, "{good}");
         }
         let only_safe = Allowlist::new("6.1.0", &[]).unwrap();
         assert_eq!(
-            complaint(&only_safe, plain(), "kernel.core_pattern").unwrap(),
+            rejection_message(&only_safe, empty_spec(), "kernel.core_pattern").unwrap(),
             "forbidden sysctl: \"kernel.core_pattern\" not allowlisted"
         );
-        assert!(complaint(&only_safe, plain(), "net.ipv4.ip_forward").is_some());
+        assert!(rejection_message(&only_safe, empty_spec(), "net.ipv4.ip_forward").is_some());
         assert_eq!(
-            complaint(&only_safe, serde_json::json!({"hostNetwork": true}), "net.ipv4.tcp_syncookies").unwrap(),
+            rejection_message(&only_safe, serde_json::json!({"hostNetwork": true}), "net.ipv4.tcp_syncookies").unwrap(),
             "forbidden sysctl: \"net.ipv4.tcp_syncookies\" not allowed with host Net enabled"
         );
-        assert!(complaint(&only_safe, serde_json::json!({"hostIPC": true}), "kernel.shm_rmid_forced").is_some());
+        assert!(
+            rejection_message(&only_safe, serde_json::json!({"hostIPC": true}), "kernel.shm_rmid_forced").is_some()
+        );
         let old = Allowlist::new("4.4.0", &[]).unwrap();
-        assert!(complaint(&old, plain(), "net.ipv4.tcp_rmem").is_some(), "the whole node's, with that kernel");
+        assert!(
+            rejection_message(&old, empty_spec(), "net.ipv4.tcp_rmem").is_some(),
+            "not namespaced in this kernel version"
+        );
     }
 
     #[test]

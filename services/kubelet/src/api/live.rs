@@ -1,6 +1,6 @@
 //! The implementation for a real API server.
 
-use super::followed::{Followed, SYNC_TIMEOUT};
+use super::object_cache::{ObjectCache, SYNC_TIMEOUT};
 use super::{Api, Events, Nodes, Objects, Pods};
 use crate::error::{Error, Result};
 use crate::pod::view::{self, Role};
@@ -20,7 +20,7 @@ use trireme_client::{
     Client, Clock, DeleteParams, EventRecorder, EventType, Informer, ObjectKey, Patch, PatchParams, PostParams, Tasks,
 };
 
-const LEASES: &str = "kube-node-lease";
+const LEASE_NAMESPACE: &str = "kube-node-lease";
 
 /// The API of a kubelet that has an API server.
 #[derive(Clone)]
@@ -28,9 +28,9 @@ pub struct Live {
     client: Client,
     node: String,
     recorder: EventRecorder,
-    config_maps: Followed<ConfigMap>,
-    secrets: Followed<Secret>,
-    runtime_classes: Followed<RuntimeClass>,
+    config_maps: ObjectCache<ConfigMap>,
+    secrets: ObjectCache<Secret>,
+    runtime_classes: ObjectCache<RuntimeClass>,
     tasks: Tasks,
     /// Started when the first Pod needs it.
     trust_bundles: OnceLock<Informer<ClusterTrustBundle>>,
@@ -39,15 +39,15 @@ pub struct Live {
 }
 
 impl Live {
-    /// For the node of this name.
+    /// Creates the API clients for the named node.
     pub fn api(client: &Client, node: &str, tasks: &Tasks) -> Api {
         let live = Arc::new(Self {
             client: client.clone(),
             node: node.to_owned(),
             recorder: EventRecorder::new(client, "kubelet", node, &Clock::system(), tasks),
-            config_maps: Followed::start(client, tasks, "configmap"),
-            secrets: Followed::start(client, tasks, "secret"),
-            runtime_classes: Followed::start(client, tasks, "runtimeclass.node.k8s.io"),
+            config_maps: ObjectCache::start(client, tasks, "configmap"),
+            secrets: ObjectCache::start(client, tasks, "secret"),
+            runtime_classes: ObjectCache::start(client, tasks, "runtimeclass.node.k8s.io"),
             tasks: tasks.clone(),
             trust_bundles: OnceLock::new(),
             certificate_requests: OnceLock::new(),
@@ -117,8 +117,8 @@ impl Objects for Live {
 
     async fn trust_bundles(&self) -> Result<Vec<Arc<ClusterTrustBundle>>> {
         let informer = self.trust_bundles.get_or_init(|| Informer::builder(&self.client).start(&self.tasks));
-        let late = |_| Error::Api("ClusterTrustBundle informer has not yet synced".into());
-        tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(late)?;
+        let not_synced = |_| Error::Api("ClusterTrustBundle informer has not yet synced".into());
+        tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(not_synced)?;
         Ok(informer.store().list())
     }
 
@@ -147,7 +147,7 @@ impl Objects for Live {
         let key = ObjectKey::new(namespace, name);
         let decided = informer.until(&key, |request| request.is_some_and(is_decided));
         // After the timeout, the request is returned unsigned.
-        let _late = tokio::time::timeout(timeout, decided).await;
+        let _timed_out = tokio::time::timeout(timeout, decided).await;
         let found = informer.store().get(&key);
         found.ok_or_else(|| Error::NotFound(format!("podcertificaterequest \"{name}\" not found")))
     }
@@ -194,19 +194,19 @@ impl Nodes for Live {
     }
 
     async fn lease(&self, name: &str) -> Result<Lease> {
-        Ok(self.client.namespaced::<Lease>(LEASES).get(name).await?)
+        Ok(self.client.namespaced::<Lease>(LEASE_NAMESPACE).get(name).await?)
     }
 
     async fn create_lease(&self, lease: &Lease) -> Result<Lease> {
-        Ok(self.client.namespaced::<Lease>(LEASES).create(&PostParams::default(), lease).await?)
+        Ok(self.client.namespaced::<Lease>(LEASE_NAMESPACE).create(&PostParams::default(), lease).await?)
     }
 
     async fn update_lease(&self, lease: &Lease) -> Result<Lease> {
-        Ok(self.client.namespaced::<Lease>(LEASES).update(&PostParams::default(), lease).await?)
+        Ok(self.client.namespaced::<Lease>(LEASE_NAMESPACE).update(&PostParams::default(), lease).await?)
     }
 }
 
-fn kind(warning: bool) -> EventType {
+fn event_type(warning: bool) -> EventType {
     if warning { EventType::Warning } else { EventType::Normal }
 }
 
@@ -221,7 +221,7 @@ impl Events for Live {
             };
             Some(format!("spec.{list}{{{name}}}"))
         });
-        self.recorder.event_for(object, kind(warning), reason, message);
+        self.recorder.event_for(object, event_type(warning), reason, message);
     }
 
     fn node(&self, warning: bool, reason: &'static str, message: String) {
@@ -232,7 +232,7 @@ impl Events for Live {
             uid: Some(self.node.clone()),
             ..ObjectReference::default()
         };
-        self.recorder.event_for(object, kind(warning), reason, message);
+        self.recorder.event_for(object, event_type(warning), reason, message);
     }
 }
 

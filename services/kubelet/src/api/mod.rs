@@ -1,7 +1,7 @@
 //! The kubelet's use of the API server, as small traits, so that a standalone kubelet and tests need no client.
 
-mod followed;
 mod live;
+mod object_cache;
 mod standalone;
 
 pub use live::Live;
@@ -75,34 +75,34 @@ pub trait Objects: Send + Sync {
 }
 
 /// Fetches objects concurrently, so that later lookups find them cached.
-pub async fn warm(objects: &dyn Objects, namespace: &str, maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
+pub async fn warm(objects: &dyn Objects, namespace: &str, config_maps: BTreeSet<&str>, secrets: BTreeSet<&str>) {
     tokio::join!(
-        join_all(maps.into_iter().map(|name| objects.config_map(namespace, name))),
+        join_all(config_maps.into_iter().map(|name| objects.config_map(namespace, name))),
         join_all(secrets.into_iter().map(|name| objects.secret(namespace, name))),
     );
 }
 
-/// What the kubelet writes about Pods.
+/// Write access to Pods.
 #[async_trait]
 pub trait Pods: Send + Sync {
-    /// Patches its status (strategic merge).
+    /// Patches the Pod's status (strategic merge).
     async fn patch_status(&self, namespace: &str, name: &str, patch: Value) -> Result<Pod>;
-    /// Deletes it without a grace period, if it still has this UID.
+    /// Deletes the Pod without a grace period, if it still has this UID.
     async fn delete_now(&self, namespace: &str, name: &str, uid: &str) -> Result<()>;
     /// Creates a mirror Pod.
     async fn create(&self, pod: &Pod) -> Result<Pod>;
 }
 
-/// What the kubelet writes about its node.
+/// Access to the kubelet's Node and its Lease.
 #[async_trait]
 pub trait Nodes: Send + Sync {
     /// The node's object.
     async fn get(&self, name: &str) -> Result<Node>;
-    /// Registers it.
+    /// Registers the Node.
     async fn create(&self, node: &Node) -> Result<Node>;
-    /// Patches labels and the like.
+    /// Patches the Node's metadata or spec.
     async fn patch(&self, name: &str, patch: Value) -> Result<Node>;
-    /// Patches its status (strategic merge).
+    /// Patches the Node's status (strategic merge).
     async fn patch_status(&self, name: &str, patch: Value) -> Result<Node>;
     /// The node's Lease.
     async fn lease(&self, name: &str) -> Result<Lease>;
@@ -112,7 +112,7 @@ pub trait Nodes: Send + Sync {
     async fn update_lease(&self, lease: &Lease) -> Result<Lease>;
 }
 
-/// Normal or Warning, about a Pod or the node.
+/// Records Normal or Warning events about a Pod or the node.
 pub trait Events: Send + Sync {
     /// An event about a Pod, or about one of its containers.
     fn pod(&self, pod: &Pod, container: Option<&str>, warning: bool, reason: &'static str, message: String);

@@ -15,7 +15,7 @@ pub(crate) fn is_unified() -> bool {
     nix::sys::statfs::statfs(MOUNT).is_ok_and(|stat| stat.filesystem_type() == nix::sys::statfs::CGROUP2_SUPER_MAGIC)
 }
 
-pub(super) fn make_dir(path: &Path) -> Result<()> {
+pub(super) fn create_dir(path: &Path) -> Result<()> {
     fs::create_dir_all(path).map_err(|error| Error::io("create the cgroup", path, error))
 }
 

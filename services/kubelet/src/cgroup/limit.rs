@@ -10,14 +10,14 @@ pub(super) const UNLIMITED: u64 = 1 << 62;
 pub fn memory_limit(root: &str) -> Option<i64> {
     let mount = Path::new(files::MOUNT);
     let (_, limit) = match files::is_unified() {
-        true => lowest(mount, Path::new(root), "memory.max"),
-        false => lowest(&mount.join("memory"), Path::new(root), "memory.limit_in_bytes"),
+        true => lowest_limit(mount, Path::new(root), "memory.max"),
+        false => lowest_limit(&mount.join("memory"), Path::new(root), "memory.limit_in_bytes"),
     }?;
     i64::try_from(limit).ok()
 }
 
 /// The cgroup among `path` and its ancestors that has the lowest limit in `file`, and that limit.
-pub(super) fn lowest(tree: &Path, path: &Path, file: &str) -> Option<(PathBuf, u64)> {
+pub(super) fn lowest_limit(tree: &Path, path: &Path, file: &str) -> Option<(PathBuf, u64)> {
     let limits = path.strip_prefix("/").unwrap_or(path).ancestors().filter_map(|cgroup| {
         let limit = files::read(&tree.join(cgroup).join(file)).parse().ok().filter(|limit| *limit < UNLIMITED)?;
         Some((Path::new("/").join(cgroup), limit))
@@ -31,12 +31,12 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_container_has_no_more_than_its_cgroup() {
+    fn lowest_ancestor_limit_applies() {
         let directory = tempfile::tempdir().unwrap();
         let tree = directory.path().join("tree");
         fs::create_dir_all(tree.join("trireme/kubepods")).unwrap();
         let set = |cgroup: &str, limit: &str| fs::write(tree.join(cgroup).join("memory.max"), limit).unwrap();
-        let limit = |root: &str| lowest(&tree, Path::new(root), "memory.max");
+        let limit = |root: &str| lowest_limit(&tree, Path::new(root), "memory.max");
         assert_eq!(limit("/trireme"), None, "a machine's root cgroup has no such file");
         set("", "4294967296\n");
         set("trireme", "max\n");

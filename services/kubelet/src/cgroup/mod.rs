@@ -37,7 +37,7 @@ struct Limits {
 }
 
 impl Limits {
-    fn of_cpu_request(milli_cpu: i64) -> Self {
+    fn from_cpu_request(milli_cpu: i64) -> Self {
         Self { shares: resources::shares(milli_cpu), ..Self::default() }
     }
 }
@@ -80,15 +80,15 @@ impl Cgroups {
             return Err(Error::Config("singleProcessOOMKill must not be explicitly set to false on cgroup v1".into()));
         }
         let mut hierarchy: Box<dyn Hierarchy> =
-            if unified { Box::new(v2::Unified) } else { Box::new(v1::Split::find()?) };
+            if unified { Box::new(v2::Unified) } else { Box::new(v1::Legacy::discover()?) };
         if driver == Driver::Systemd {
             hierarchy = Box::new(systemd::Slices::new(hierarchy, unified)?);
         }
         let root = Path::new("/").join(root.trim_matches('/'));
         let mut cgroups = Self { root, driver, hierarchy, unified, can_limit_swap: false, policy };
-        cgroups.hierarchy.create(&driver.actual_path(&cgroups.pods()))?;
+        cgroups.hierarchy.create(&driver.actual_path(&cgroups.pods_path()))?;
         for class in [Class::Burstable, Class::BestEffort] {
-            cgroups.ensure(&cgroups.class(class), &Limits::of_cpu_request(0))?;
+            cgroups.ensure(&cgroups.class(class), &Limits::from_cpu_request(0))?;
         }
         cgroups.can_limit_swap = cgroups.reader().accounts_for_swap();
         Ok(cgroups)
@@ -107,7 +107,7 @@ impl Cgroups {
 
     fn limit_all_pods(&self, milli_cpu: i64, memory: i64, pids: Option<i64>) -> Result<()> {
         let (memory, pids) = (Some(memory).filter(|bytes| *bytes > 0), pids.filter(|pids| *pids > 0));
-        self.ensure(&self.pods(), &Limits { memory, pids, ..Limits::of_cpu_request(milli_cpu) })
+        self.ensure(&self.pods_path(), &Limits { memory, pids, ..Limits::from_cpu_request(milli_cpu) })
     }
 
     fn ensure(&self, path: &Path, limits: &Limits) -> Result<()> {
@@ -116,25 +116,25 @@ impl Cgroups {
         self.hierarchy.apply(&path, limits)
     }
 
-    fn pods(&self) -> PathBuf {
+    fn pods_path(&self) -> PathBuf {
         self.root.join("kubepods")
     }
 
     fn class(&self, class: Class) -> PathBuf {
         match class {
-            Class::Guaranteed => self.pods(),
-            Class::Burstable => self.pods().join("burstable"),
-            Class::BestEffort => self.pods().join("besteffort"),
+            Class::Guaranteed => self.pods_path(),
+            Class::Burstable => self.pods_path().join("burstable"),
+            Class::BestEffort => self.pods_path().join("besteffort"),
         }
     }
 
-    fn path(&self, pod: &Pod) -> PathBuf {
+    fn pod_path(&self, pod: &Pod) -> PathBuf {
         self.class(qos::class(pod)).join(format!("pod{}", view::uid(pod)))
     }
 
     /// The `cgroup_parent` of the Pod's sandbox.
     pub fn parent_of(&self, pod: &Pod) -> String {
-        let path = self.driver.actual_path(&self.path(pod));
+        let path = self.driver.actual_path(&self.pod_path(pod));
         let parent = match self.driver {
             Driver::Cgroupfs => path.as_os_str(),
             Driver::Systemd => path.file_name().unwrap_or_default(),
@@ -144,7 +144,7 @@ impl Cgroups {
 
     /// A reader of these cgroups' usage.
     pub(crate) fn reader(&self) -> Reader {
-        Reader { mount: files::MOUNT.into(), unified: self.unified, driver: self.driver, pods: self.pods() }
+        Reader { mount: files::MOUNT.into(), unified: self.unified, driver: self.driver, pods: self.pods_path() }
     }
 
     /// Creates the cgroup of a Pod, or updates its limits.
@@ -155,12 +155,12 @@ impl Cgroups {
     /// Like [`Self::make`], with other limits than those of the spec. A limit that is `None` is left as it is.
     pub(crate) fn set_limits(&self, pod: &Pod, limits: &PodLimits) -> Result<()> {
         let PodLimits { shares, quota, memory } = *limits;
-        self.ensure(&self.path(pod), &Limits { shares, quota, memory, pids: self.policy.pod_pids_limit })
+        self.ensure(&self.pod_path(pod), &Limits { shares, quota, memory, pids: self.policy.pod_pids_limit })
     }
 
     /// Adds the settings that depend on the node to a container's resources: no swap, and on cgroup v2 an OOM kill
     /// that takes all of the container's processes.
-    pub(crate) fn complete(&self, resources: &mut pb::LinuxContainerResources) {
+    pub(crate) fn apply_node_settings(&self, resources: &mut pb::LinuxContainerResources) {
         if self.unified && self.policy.single_process_oom_kill != Some(true) {
             resources.unified.insert("memory.oom.group".into(), "1".into());
         }
@@ -174,7 +174,7 @@ impl Cgroups {
 
     /// Removes the cgroup of a Pod that has stopped.
     pub fn remove(&self, pod: &Pod) -> Result<()> {
-        let path = self.driver.actual_path(&self.path(pod));
+        let path = self.driver.actual_path(&self.pod_path(pod));
         self.hierarchy.remove(&path).or_else(|_| {
             // A container start that was cancelled can leave a `runc init` behind, unknown to the runtime.
             self.hierarchy.kill(&path);
@@ -183,8 +183,8 @@ impl Cgroups {
     }
 
     /// Sets the CPU weight of the Burstable class to the sum of its Pods' requests.
-    pub fn weigh_burstable(&self, milli_cpu: i64) -> Result<()> {
-        self.ensure(&self.class(Class::Burstable), &Limits::of_cpu_request(milli_cpu))
+    pub fn set_burstable_weight(&self, milli_cpu: i64) -> Result<()> {
+        self.ensure(&self.class(Class::Burstable), &Limits::from_cpu_request(milli_cpu))
     }
 
     /// The cgroups of unknown Pods, by UID, for [`Cgroups::remove_at`].
@@ -210,5 +210,15 @@ impl Cgroups {
 impl std::fmt::Debug for Cgroups {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Cgroups").field("root", &self.root).field("driver", &self.driver).finish_non_exhaustive()
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Cgroups {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `set_burstable_weight`")]
+    pub fn weigh_burstable(&self, milli_cpu: i64) -> Result<()> {
+        self.set_burstable_weight(milli_cpu)
     }
 }

@@ -13,7 +13,7 @@ const MANAGER: [&str; 3] =
     ["org.freedesktop.systemd1", "/org/freedesktop/systemd1", "org.freedesktop.systemd1.Manager"];
 /// How long systemd may take to run the job that starts a slice.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-const START_POLL: Duration = Duration::from_millis(10);
+const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The name, D-Bus signature and value of a unit's property.
 type Property = (&'static str, &'static str, String);
@@ -47,7 +47,7 @@ impl Slices {
             if Instant::now() > deadline {
                 return Err(Error::Pod(format!("systemd did not start {unit} within {START_TIMEOUT:?}")));
             }
-            std::thread::sleep(START_POLL);
+            std::thread::sleep(START_POLL_INTERVAL);
         }
         Ok(())
     }
@@ -55,7 +55,7 @@ impl Slices {
 
 impl Hierarchy for Slices {
     fn create(&self, path: &Path) -> Result<()> {
-        if self.exists(path) { Ok(()) } else { self.start(path, &accounting()) }
+        if self.exists(path) { Ok(()) } else { self.start(path, &accounting_properties()) }
     }
 
     fn apply(&self, path: &Path, limits: &Limits) -> Result<()> {
@@ -92,7 +92,7 @@ fn unit(path: &Path) -> &str {
 }
 
 /// These make systemd enable the controllers that usage is read from.
-fn accounting() -> [Property; 3] {
+fn accounting_properties() -> [Property; 3] {
     ["MemoryAccounting", "CPUAccounting", "TasksAccounting"].map(|name| (name, "b", "true".to_owned()))
 }
 
@@ -140,10 +140,10 @@ mod tests {
     #[test]
     fn limits_become_the_properties_of_each_cgroup_version() {
         let limits = Limits { shares: 1024, quota: Some(25_500), memory: Some(4096), pids: None };
-        let of = |unified| -> Vec<String> {
+        let render = |unified| -> Vec<String> {
             properties(&limits, unified).into_iter().map(|(name, _, value)| format!("{name}={value}")).collect()
         };
-        assert_eq!(of(true), ["CPUWeight=39", "CPUQuotaPerSecUSec=260000", "MemoryMax=4096"]);
-        assert_eq!(of(false), ["CPUShares=1024", "CPUQuotaPerSecUSec=260000", "MemoryLimit=4096"]);
+        assert_eq!(render(true), ["CPUWeight=39", "CPUQuotaPerSecUSec=260000", "MemoryMax=4096"]);
+        assert_eq!(render(false), ["CPUShares=1024", "CPUQuotaPerSecUSec=260000", "MemoryLimit=4096"]);
     }
 }

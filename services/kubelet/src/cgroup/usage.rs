@@ -27,7 +27,7 @@ pub(crate) struct Cpu {
     pub(crate) system: Option<u64>,
     /// Set if the cgroup has a CPU limit.
     pub(crate) quota: Option<Quota>,
-    /// The recent rate, which takes two readings.
+    /// The recent CPU usage rate, computed from two readings.
     pub(crate) nano_cores: Option<u64>,
 }
 
@@ -79,14 +79,14 @@ impl Reader {
         Some(usage)
     }
 
-    /// The node's number of tasks and their limit, as far as cgroups have them. A machine's root cgroup has neither.
+    /// The node's task count and limit, if its cgroups report them. A machine's root cgroup has neither.
     pub(crate) fn node_pids(&self) -> (Option<u64>, Option<u64>) {
         let (cgroup, limit) = self.inherited_limit("pids", "pids.max").unzip();
         (self.number("pids", cgroup.as_deref().unwrap_or(Path::new("/")), "pids.current"), limit)
     }
 
     fn inherited_limit(&self, controller: &str, file: &str) -> Option<(PathBuf, u64)> {
-        limit::lowest(&self.dir(controller, Path::new("/")), &self.driver.actual_path(self.pods.parent()?), file)
+        limit::lowest_limit(&self.dir(controller, Path::new("/")), &self.driver.actual_path(self.pods.parent()?), file)
     }
 
     pub(super) fn accounts_for_swap(&self) -> bool {
@@ -117,7 +117,7 @@ impl Reader {
         self.text("memory", path, "cgroup.procs").lines().find_map(|pid| pid.parse().ok().filter(|pid| *pid > 0))
     }
 
-    /// Returns `None` if the cgroup is gone.
+    /// Returns `None` if the cgroup no longer exists.
     pub(crate) fn read(&self, path: &Path) -> Option<Usage> {
         let (cpu, memory) = match self.unified {
             true => (self.cpu_v2(path), self.memory_v2(path)),

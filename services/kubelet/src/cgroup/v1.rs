@@ -5,17 +5,17 @@ use crate::error::{Error, Result};
 use crate::pod::resources::CPU_PERIOD;
 use std::path::{Path, PathBuf};
 
-/// The mounts of the controllers.
-pub(super) struct Split {
+/// The legacy (v1) hierarchy, with one mount per group of controllers.
+pub(super) struct Legacy {
     mounts: Vec<Mount>,
 }
 
 struct Mount {
-    at: PathBuf,
+    mount_point: PathBuf,
     controllers: Vec<String>,
 }
 
-const KNOWN: [&str; 12] = [
+const CONTROLLERS: [&str; 12] = [
     "cpu",
     "cpuacct",
     "cpuset",
@@ -30,25 +30,25 @@ const KNOWN: [&str; 12] = [
     "perf_event",
 ];
 
-impl Split {
-    pub(super) fn find() -> Result<Self> {
+impl Legacy {
+    pub(super) fn discover() -> Result<Self> {
         let file = Path::new("/proc/self/mounts");
         let text = std::fs::read_to_string(file).map_err(|error| Error::io("read", file, error))?;
         let mounts: Vec<Mount> = text
             .lines()
             .filter_map(|line| {
-                let mut words = line.split(' ').skip(1);
-                let (at, kind, options) = (words.next()?, words.next()?, words.next()?);
+                let mut fields = line.split(' ').skip(1);
+                let (mount_point, kind, options) = (fields.next()?, fields.next()?, fields.next()?);
                 let controllers: Vec<String> =
-                    options.split(',').filter(|option| KNOWN.contains(option)).map(str::to_owned).collect();
-                (kind == "cgroup" && at.starts_with(files::MOUNT) && !controllers.is_empty())
-                    .then(|| Mount { at: PathBuf::from(at), controllers })
+                    options.split(',').filter(|option| CONTROLLERS.contains(option)).map(str::to_owned).collect();
+                (kind == "cgroup" && mount_point.starts_with(files::MOUNT) && !controllers.is_empty())
+                    .then(|| Mount { mount_point: PathBuf::from(mount_point), controllers })
             })
             .collect();
-        for needed in ["cpu", "memory"] {
-            if !mounts.iter().any(|mount| mount.controllers.iter().any(|controller| controller == needed)) {
+        for required in ["cpu", "memory"] {
+            if !mounts.iter().any(|mount| mount.controllers.iter().any(|controller| controller == required)) {
                 return Err(Error::Config(format!(
-                    "no cgroup controller \"{needed}\" is mounted below {}: mount it, or use cgroup v2",
+                    "no cgroup controller \"{required}\" is mounted below {}: mount it, or use cgroup v2",
                     files::MOUNT
                 )));
             }
@@ -59,36 +59,36 @@ impl Split {
 
 impl Mount {
     fn has(&self, controller: &str) -> bool {
-        self.controllers.iter().any(|known| known == controller)
+        self.controllers.iter().any(|name| name == controller)
     }
 
     fn path(&self, path: &Path) -> PathBuf {
-        self.at.join(path.strip_prefix("/").unwrap_or(path))
+        self.mount_point.join(path.strip_prefix("/").unwrap_or(path))
     }
 }
 
 /// A new cpuset is empty and can run nothing, so each level inherits its parent's values.
-fn fill_cpuset(mount: &Path, path: &Path) -> Result<()> {
-    let mut above = mount.to_owned();
+fn inherit_cpuset(mount: &Path, path: &Path) -> Result<()> {
+    let mut parent = mount.to_owned();
     for part in path.strip_prefix(mount).unwrap_or(path).components() {
-        let here = above.join(part);
+        let dir = parent.join(part);
         for name in ["cpuset.cpus", "cpuset.mems"] {
-            if files::read(&here.join(name)).is_empty() {
-                files::set(&here.join(name), &files::read(&above.join(name)))?;
+            if files::read(&dir.join(name)).is_empty() {
+                files::set(&dir.join(name), &files::read(&parent.join(name)))?;
             }
         }
-        above = here;
+        parent = dir;
     }
     Ok(())
 }
 
-impl Hierarchy for Split {
+impl Hierarchy for Legacy {
     fn create(&self, path: &Path) -> Result<()> {
         for mount in &self.mounts {
             let dir = mount.path(path);
-            files::make_dir(&dir)?;
+            files::create_dir(&dir)?;
             if mount.has("cpuset") {
-                fill_cpuset(&mount.at, &dir)?;
+                inherit_cpuset(&mount.mount_point, &dir)?;
             }
         }
         Ok(())

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 /// The unified hierarchy.
 pub(super) struct Unified;
 
-fn full(path: &Path) -> PathBuf {
+fn full_path(path: &Path) -> PathBuf {
     Path::new(files::MOUNT).join(path.strip_prefix("/").unwrap_or(path))
 }
 
@@ -18,12 +18,12 @@ pub(super) fn weight(shares: i64) -> i64 {
 }
 
 /// Enables the controllers for a cgroup's children. It is tried each time, since the cgroup may have been busy before.
-fn delegate(dir: &Path) {
+fn enable_controllers(dir: &Path) {
     let (available, control) = (files::read(&dir.join("cgroup.controllers")), dir.join("cgroup.subtree_control"));
     let enabled = files::read(&control);
-    let is_in = |list: &str, controller: &str| list.split_whitespace().any(|one| one == controller);
+    let contains = |list: &str, controller: &str| list.split_whitespace().any(|name| name == controller);
     for controller in ["cpu", "cpuset", "memory", "pids", "io", "hugetlb"] {
-        if !is_in(&available, controller) || is_in(&enabled, controller) {
+        if !contains(&available, controller) || contains(&enabled, controller) {
             continue;
         }
         if let Err(error) = std::fs::write(&control, format!("+{controller}")) {
@@ -36,16 +36,16 @@ impl Hierarchy for Unified {
     fn create(&self, path: &Path) -> Result<()> {
         let mut dir = PathBuf::from(files::MOUNT);
         for part in path.strip_prefix("/").unwrap_or(path).components() {
-            delegate(&dir);
+            enable_controllers(&dir);
             dir.push(part);
-            files::make_dir(&dir)?;
+            files::create_dir(&dir)?;
         }
-        delegate(&dir);
+        enable_controllers(&dir);
         Ok(())
     }
 
     fn apply(&self, path: &Path, limits: &Limits) -> Result<()> {
-        let dir = full(path);
+        let dir = full_path(path);
         files::set(&dir.join("cpu.weight"), &weight(limits.shares).to_string())?;
         if let Some(quota) = limits.quota {
             files::set(&dir.join("cpu.max"), &format!("{quota} {CPU_PERIOD}"))?;
@@ -55,19 +55,19 @@ impl Hierarchy for Unified {
     }
 
     fn kill(&self, path: &Path) {
-        files::kill(&full(path));
+        files::kill(&full_path(path));
     }
 
     fn remove(&self, path: &Path) -> Result<()> {
-        files::remove(&full(path))
+        files::remove(&full_path(path))
     }
 
     fn exists(&self, path: &Path) -> bool {
-        full(path).is_dir()
+        full_path(path).is_dir()
     }
 
     fn children(&self, path: &Path) -> Vec<String> {
-        files::child_names(&full(path))
+        files::child_names(&full_path(path))
     }
 }
 

@@ -1,7 +1,7 @@
 //! The fields of a KubeletConfiguration that this kubelet does not implement.
 //!
-//! A value that would change what Pods get is an error, because its author relies on it. Any other value that has no
-//! effect gives a warning, so that a file written for upstream's kubelet still works.
+//! A value that would change how Pods run is an error, because its author relies on it. Any other value that has no
+//! effect produces a warning, so that a file written for upstream's kubelet still works.
 
 use crate::error::{Error, Result};
 use serde_json::Value;
@@ -82,7 +82,7 @@ const IMPLEMENTED: &[&str] = &[
     "volumeStatsAggPeriod",
 ];
 
-/// Fields that prevent the start, each with the values that describe what the kubelet does anyway.
+/// Fields that fail startup, unless the value is a listed one that matches the kubelet's behavior.
 const REJECTED: &[(&str, &[&str])] = &[
     ("cgroupsPerQOS", &["true"]),
     ("cpuCFSQuota", &["true"]),
@@ -103,9 +103,9 @@ const REJECTED: &[(&str, &[&str])] = &[
     ("userNamespaces", &[r#"{"idsPerPod":65536}"#]),
 ];
 
-/// Fields that give a warning: the values that describe what the kubelet does anyway, and what that is.
+/// Fields that produce a warning, each with the values that match the kubelet's behavior and an explanation.
 const IGNORED: &[(&str, &[&str], &str)] = &[
-    ("authentication.anonymous.enabled", &["false"], "anonymous requests are always refused"),
+    ("authentication.anonymous.enabled", &["false"], "anonymous requests are always rejected"),
     ("authentication.webhook.cacheTTL", &["2m", "2m0s"], "tokens are cached for 2m"),
     ("authentication.webhook.enabled", &["true"], "the API server always reviews tokens"),
     ("authorization.mode", &["Webhook"], "the API server always authorizes requests"),
@@ -143,7 +143,7 @@ const IGNORED: &[(&str, &[&str], &str)] = &[
     ("logging.vmodule", &[], "use -v"),
     ("makeIPTablesUtilChains", &["false"], "the kubelet creates no iptables rules"),
     ("memoryThrottlingFactor", &[], "memory.high is not set"),
-    ("podCIDR", &[], "the CNI configuration sets the range of Pods"),
+    ("podCIDR", &[], "the CNI configuration sets the Pod CIDR"),
     ("readOnlyPort", &[], "there is no unauthenticated port"),
     ("registryBurst", &[], "only maxParallelImagePulls limits pulls"),
     ("registryPullQPS", &[], "only maxParallelImagePulls limits pulls"),
@@ -172,14 +172,14 @@ pub(super) fn check(file: &Value) -> Result<Vec<String>> {
             continue;
         }
         let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-        let differs = |neutral: &[&str]| !neutral.contains(&text.as_str());
-        if let Some((_, neutral)) = REJECTED.iter().find(|(name, _)| *name == field) {
-            if differs(neutral) {
+        let differs = |accepted: &[&str]| !accepted.contains(&text.as_str());
+        if let Some((_, accepted)) = REJECTED.iter().find(|(name, _)| *name == field) {
+            if differs(accepted) {
                 let problem = "is not implemented, and Pods would run without it; remove the field";
                 return Err(Error::Config(format!("{field}: {text} {problem}")));
             }
-        } else if let Some((_, neutral, instead)) = IGNORED.iter().find(|(name, ..)| *name == field) {
-            warnings.extend(differs(neutral).then(|| format!("{field} has no effect: {instead}")));
+        } else if let Some((_, accepted, reason)) = IGNORED.iter().find(|(name, ..)| *name == field) {
+            warnings.extend(differs(accepted).then(|| format!("{field} has no effect: {reason}")));
         } else {
             warnings.push(format!("unknown field \"{field}\""));
         }

@@ -114,7 +114,7 @@ impl File {
     }
 }
 
-/// Parses a duration field. As upstream, zero stands for the default.
+/// Parses a duration field. As upstream, zero selects the default.
 pub(super) fn duration(field: &str, text: Option<&str>) -> Result<Option<Duration>> {
     let parsed = text.filter(|text| !text.is_empty()).map(parse_duration).transpose();
     let parsed = parsed.map_err(|error| Error::Config(format!("{field}: {error}")))?;

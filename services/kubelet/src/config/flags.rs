@@ -94,7 +94,7 @@ pub struct Flags {
     /// Domain of the cluster
     #[arg(long, value_name = "DOMAIN")]
     pub cluster_domain: Option<String>,
-    /// The node's own resolver configuration
+    /// Resolver configuration of the node
     #[arg(long, value_name = "FILE")]
     pub resolv_conf: Option<PathBuf>,
     /// How often the Node's status is computed [default: 10s]
@@ -106,7 +106,7 @@ pub struct Flags {
     /// Maximum number of Pods [default: 110]
     #[arg(long, value_name = "N")]
     pub max_pods: Option<i64>,
-    /// Thresholds that evict Pods at once; empty for none [default: memory.available<100Mi, nodefs.available<10%,
+    /// Thresholds that evict Pods immediately; empty for none [default: memory.available<100Mi, nodefs.available<10%,
     /// nodefs.inodesFree<5%, imagefs.available<15%, imagefs.inodesFree<5%]
     #[arg(long, value_name = "SIGNAL<AMOUNT,…")]
     pub eviction_hard: Option<String>,
@@ -122,7 +122,7 @@ pub struct Flags {
     /// Sysctls (or prefixes that end in *) that Pods may set besides the safe ones
     #[arg(long, value_name = "NAME,…", value_delimiter = ',')]
     pub allowed_unsafe_sysctls: Vec<String>,
-    /// Maximum age of a change whose trace a Pod's sync joins
+    /// Maximum age of a change for a Pod sync to join its trace
     #[arg(long, value_name = "DURATION", default_value = "10m", value_parser = parse_duration)]
     pub trace_window: Duration,
     /// A sandbox image to exempt from garbage collection; the runtime chooses the one that it uses

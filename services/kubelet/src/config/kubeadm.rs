@@ -72,8 +72,8 @@ fn kubeadm_flags_and_file_are_accepted() {
         "--register-with-taints=node-role.kubernetes.io/control-plane:NoSchedule",
     ]);
     let config = Config::resolve(&flags).unwrap();
-    assert_eq!(config.status_frequency, Duration::from_secs(10), "zero is upstream's default");
-    assert_eq!(config.runtime_endpoint, "unix:///run/containerd/containerd.sock", "the same");
+    assert_eq!(config.status_frequency, Duration::from_secs(10), "zero selects upstream's default");
+    assert_eq!(config.runtime_endpoint, "unix:///run/containerd/containerd.sock", "empty selects the default");
     assert_eq!(config.bootstrap_kubeconfig.as_deref(), Some(Path::new("/etc/kubernetes/bootstrap-kubelet.conf")));
     assert_eq!(config.client_ca.as_deref(), Some(Path::new("/etc/kubernetes/pki/ca.crt")));
     assert_eq!(config.manifests.as_deref(), Some(Path::new("/etc/kubernetes/manifests")));

@@ -14,8 +14,8 @@ type Map = BTreeMap<String, String>;
 /// Flags for reservations, eviction, image garbage collection and cgroups.
 #[derive(Debug, Clone, clap::Args)]
 pub struct ResourceFlags {
-    /// The disk is shared with other work, as on a developer's machine: by default, a full disk neither evicts Pods
-    /// nor removes images
+    /// Change the defaults for a disk shared with other work, as on a developer's machine: a full disk neither evicts
+    /// Pods nor removes images
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     shared_disk: Option<bool>,
     /// Thresholds that evict Pods once they have been met for their grace period
@@ -24,7 +24,7 @@ pub struct ResourceFlags {
     /// Grace periods of the soft thresholds
     #[arg(long, value_name = "SIGNAL=DURATION,…")]
     eviction_soft_grace_period: Option<String>,
-    /// Longest termination grace period under a soft threshold; negative: the Pod's own [default: 0]
+    /// Maximum termination grace period for soft evictions; a negative value uses the Pod's own [default: 0]
     #[arg(long, value_name = "SECONDS", allow_negative_numbers = true)]
     eviction_max_pod_grace_period: Option<i64>,
     /// How much to free beyond a threshold once it is met
@@ -48,7 +48,7 @@ pub struct ResourceFlags {
     /// `pods` limits all Pods together to the unreserved resources; `none` disables that [default: pods]
     #[arg(long, value_name = "LEVEL,…", value_delimiter = ',')]
     enforce_node_allocatable: Option<Vec<String>>,
-    /// Maximum number of processes and threads in a Pod; -1: no limit [default: -1]
+    /// Maximum number of processes and threads in a Pod; -1 means no limit [default: -1]
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     pod_max_pids: Option<i64>,
 }
@@ -127,22 +127,26 @@ impl Settings<'_> {
     /// `flag` is `--eviction-hard`. Thresholds that are given replace all defaults, so an empty list disables eviction.
     pub(super) fn hard_thresholds(&self, flag: Option<&str>) -> Result<Thresholds> {
         let defaults = if self.is_disk_shared() { Thresholds::default().without_disk() } else { Thresholds::default() };
-        let given = match (flag, &self.file.eviction_hard) {
+        let configured = match (flag, &self.file.eviction_hard) {
             (Some(text), _) => split_pairs("--eviction-hard", text, '<')?,
             (None, Some(amounts)) => amounts.clone(),
             (None, None) => return Ok(defaults),
         };
-        let given = Thresholds::of_field("evictionHard", &given)?;
-        Ok(if self.file.merge_default_eviction_settings { defaults.overridden_by(given) } else { given })
+        let configured = Thresholds::from_field("evictionHard", &configured)?;
+        Ok(if self.file.merge_default_eviction_settings { defaults.overridden_by(configured) } else { configured })
     }
 
     pub(super) fn eviction(&self) -> Result<EvictionPolicy> {
         let Self { flags, file } = self;
-        let reclaim =
-            map("--eviction-minimum-reclaim", &flags.eviction_minimum_reclaim, '=', &file.eviction_minimum_reclaim)?;
+        let reclaim = resolve_pairs(
+            "--eviction-minimum-reclaim",
+            &flags.eviction_minimum_reclaim,
+            '=',
+            &file.eviction_minimum_reclaim,
+        )?;
         Ok(EvictionPolicy {
             soft: self.soft_thresholds()?,
-            minimum_reclaim: Thresholds::of_field("evictionMinimumReclaim", &reclaim)?,
+            minimum_reclaim: Thresholds::from_field("evictionMinimumReclaim", &reclaim)?,
             max_pod_grace_seconds: flags.eviction_max_pod_grace_period.unwrap_or(file.eviction_max_pod_grace_period),
             enforce_storage_limits: file.local_storage_capacity_isolation.unwrap_or(true),
         })
@@ -151,14 +155,15 @@ impl Settings<'_> {
     fn soft_thresholds(&self) -> Result<Vec<SoftThreshold>> {
         const FIELD: &str = "evictionSoftGracePeriod";
         let Self { flags, file } = self;
-        let given = &flags.eviction_soft_grace_period;
+        let flag = &flags.eviction_soft_grace_period;
         let mut grace_periods = BTreeMap::new();
-        for (name, text) in map("--eviction-soft-grace-period", given, '=', &file.eviction_soft_grace_period)? {
+        for (name, text) in resolve_pairs("--eviction-soft-grace-period", flag, '=', &file.eviction_soft_grace_period)?
+        {
             let period = duration(FIELD, Some(&text))?.unwrap_or_default();
             grace_periods.extend(Signal::parse(FIELD, &name)?.map(|signal| (signal, period)));
         }
-        let amounts = map("--eviction-soft", &flags.eviction_soft, '<', &file.eviction_soft)?;
-        let thresholds = Thresholds::of_field("evictionSoft", &amounts)?;
+        let amounts = resolve_pairs("--eviction-soft", &flags.eviction_soft, '<', &file.eviction_soft)?;
+        let thresholds = Thresholds::from_field("evictionSoft", &amounts)?;
         let soft = thresholds.enabled().map(|(signal, amount)| match grace_periods.get(&signal) {
             Some(&grace_period) => Ok(SoftThreshold { signal, amount: amount.clone(), grace_period }),
             None => Err(Error::Config(format!(
@@ -195,8 +200,8 @@ impl Settings<'_> {
         let Self { flags, file } = self;
         let mut reserved: BTreeMap<String, Quantity> = BTreeMap::new();
         for (field, amounts) in [
-            ("systemReserved", map("--system-reserved", &flags.system_reserved, '=', &file.system_reserved)?),
-            ("kubeReserved", map("--kube-reserved", &flags.kube_reserved, '=', &file.kube_reserved)?),
+            ("systemReserved", resolve_pairs("--system-reserved", &flags.system_reserved, '=', &file.system_reserved)?),
+            ("kubeReserved", resolve_pairs("--kube-reserved", &flags.kube_reserved, '=', &file.kube_reserved)?),
         ] {
             for (resource, amount) in amounts {
                 let amount = reservation(field, &resource, &amount)?;
@@ -225,7 +230,7 @@ impl Settings<'_> {
 }
 
 /// The pairs of a flag if it is set, otherwise those of the file.
-fn map(flag: &str, value: &Option<String>, separator: char, field: &Map) -> Result<Map> {
+fn resolve_pairs(flag: &str, value: &Option<String>, separator: char, field: &Map) -> Result<Map> {
     value.as_ref().map_or_else(|| Ok(field.clone()), |text| split_pairs(flag, text, separator))
 }
 

@@ -1,16 +1,16 @@
 use super::*;
 use clap::Parser as _;
 
-/// Every field of 1.37's KubeletConfiguration, each with a value that asks for more than this kubelet's default.
+/// Every field of 1.37's KubeletConfiguration, each with a value that differs from this kubelet's default.
 const EVERY_FIELD: &str = include_str!("every_field.yaml");
 
-fn of_file(text: &str, flags: &[&str]) -> Result<Config> {
+fn resolve_with_file(text: &str, flags: &[&str]) -> Result<Config> {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("config.yaml");
-    let head = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
-    std::fs::write(&path, format!("{head}{text}")).unwrap();
-    let given = ["x", "--hostname-override=N1", "--config", path.to_str().unwrap()];
-    Config::resolve(&Flags::parse_from(given.iter().chain(flags)))
+    let header = "kind: KubeletConfiguration\napiVersion: kubelet.config.k8s.io/v1beta1\n";
+    std::fs::write(&path, format!("{header}{text}")).unwrap();
+    let args = ["x", "--hostname-override=N1", "--config", path.to_str().unwrap()];
+    Config::resolve(&Flags::parse_from(args.iter().chain(flags)))
 }
 
 #[test]
@@ -18,14 +18,15 @@ fn every_field_takes_effect_or_is_reported() {
     for line in EVERY_FIELD.lines().filter(|line| !line.starts_with('#')) {
         let (case, baseline) = line.split_once(" # with ").unwrap_or((line, ""));
         let field = case.split(':').next().unwrap();
-        match of_file(&format!("{case}\n{baseline}\n"), &[]) {
+        match resolve_with_file(&format!("{case}\n{baseline}\n"), &[]) {
             Err(error) => {
                 let error = error.to_string();
                 assert!(error.contains(field) && error.contains("is not implemented"), "{case}: {error}");
             }
             Ok(config) if config.warnings.is_empty() => {
-                let without = of_file(baseline, &[]).map(|config| format!("{config:?}")).unwrap_or_default();
-                assert_ne!(format!("{config:?}"), without, "{field} is silently ignored");
+                let baseline_config =
+                    resolve_with_file(baseline, &[]).map(|config| format!("{config:?}")).unwrap_or_default();
+                assert_ne!(format!("{config:?}"), baseline_config, "{field} is silently ignored");
             }
             Ok(Config { warnings, .. }) => {
                 let is_explained = |warning: &String| warning.starts_with(field) && warning.contains("has no effect: ");
@@ -36,17 +37,17 @@ fn every_field_takes_effect_or_is_reported() {
 }
 
 #[test]
-fn values_that_describe_what_the_kubelet_does_are_accepted() {
+fn values_matching_builtin_behavior_are_accepted() {
     let text = "seccompDefault: false\nmemorySwap: {swapBehavior: NoSwap}\nshutdownGracePeriod: 0s\nreadOnlyPort: 0\n\
                 podPidsLimit: -1\nauthorization: {mode: Webhook}\nmaxPod: 1\n";
-    let config = of_file(text, &[]).unwrap();
+    let config = resolve_with_file(text, &[]).unwrap();
     assert_eq!((config.warnings, config.cgroups.pod_pids_limit), (vec!["unknown field \"maxPod\"".to_owned()], None));
 }
 
 #[test]
 fn flags_win_over_the_file() {
     let text = "maxPods: 7\nport: 1\ncontainerLogMaxSize: 1Mi\nnodeStatusUpdateFrequency: 3s\npodPidsLimit: 5\n";
-    let config = of_file(text, &["--port=2", "--node-labels=a=b,c=", "--pod-max-pids=6"]).unwrap();
+    let config = resolve_with_file(text, &["--port=2", "--node-labels=a=b,c=", "--pod-max-pids=6"]).unwrap();
     assert_eq!((config.port, config.max_pods, config.node_name.as_str()), (2, 7, "n1"));
     assert_eq!((config.log_max_bytes, config.status_frequency), (1 << 20, Duration::from_secs(3)));
     assert_eq!((config.node_labels.len(), config.cgroups.pod_pids_limit), (2, Some(6)));
@@ -71,7 +72,7 @@ fn an_invalid_value_is_reported_with_its_field() {
         ("oomScoreAdj: 1001", "oomScoreAdj"),
         ("syncFrequency: soon", "syncFrequency"),
     ] {
-        let error = of_file(text, &[]).unwrap_err().to_string();
+        let error = resolve_with_file(text, &[]).unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
     assert!(Config::resolve(&Flags::parse_from(["x", "--hostname-override", "not_valid"])).is_err());
@@ -80,7 +81,7 @@ fn an_invalid_value_is_reported_with_its_field() {
 #[test]
 fn hard_thresholds_replace_the_defaults_unless_they_are_merged() {
     let signals = |text: &str, flags: &[&str]| -> Vec<&str> {
-        of_file(text, flags).unwrap().thresholds.enabled().map(|(signal, _)| signal.name()).collect()
+        resolve_with_file(text, flags).unwrap().thresholds.enabled().map(|(signal, _)| signal.name()).collect()
     };
     let pids = "evictionHard: {pid.available: 1000}\n";
     let merged = format!("{pids}mergeDefaultEvictionSettings: true\n");
@@ -92,7 +93,7 @@ fn hard_thresholds_replace_the_defaults_unless_they_are_merged() {
 
 #[test]
 fn a_shared_disk_changes_only_the_defaults() {
-    let high = |text: &str, flags: &[&str]| of_file(text, flags).unwrap().image_gc.high_percent;
+    let high = |text: &str, flags: &[&str]| resolve_with_file(text, flags).unwrap().image_gc.high_percent;
     assert_eq!([high("", &[]), high("", &["--shared-disk=false"]), high("", &["--shared-disk=true"])], [85, 85, 100]);
     assert_eq!(high("imageGCHighThresholdPercent: 95", &["--shared-disk"]), 95);
 }

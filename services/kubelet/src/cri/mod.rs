@@ -7,7 +7,7 @@ pub mod names;
 pub mod state;
 mod transport;
 
-pub(crate) use transport::carry;
+pub(crate) use transport::traced_request;
 
 use crate::error::{Error, Result};
 use std::future::Future;
@@ -21,11 +21,11 @@ use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{CONTAINER, IMAGE, RPC_METHOD};
 
 /// The default timeout of a call (upstream's `runtimeRequestTimeout`).
-const CALL: Duration = Duration::from_secs(120);
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// The timeout of a pull, which may be slow. Deleting the Pod cancels it.
-const PULL: Duration = Duration::from_secs(3600);
+const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
 
-/// The runtime behind a socket. Cheap to clone; reconnects by itself when the runtime comes back.
+/// A CRI client. Cheap to clone; reconnects automatically after the runtime restarts.
 #[derive(Clone)]
 pub struct Cri {
     services: Services,
@@ -42,12 +42,12 @@ pub struct Identity {
 }
 
 impl Identity {
-    fn of(response: pb::VersionResponse) -> Self {
+    fn from_response(response: pb::VersionResponse) -> Self {
         Self { name: response.runtime_name, version: response.runtime_version }
     }
 
     /// Whether it may have an event stream. containerd before 1.7 has none, and logs an error for each request.
-    pub fn may_tell_events(&self) -> bool {
+    pub fn may_support_events(&self) -> bool {
         let mut numbers = self.version.trim_start_matches('v').split('.').map(|part| part.parse::<u32>().ok());
         match (self.name.as_str(), numbers.next().flatten(), numbers.next().flatten()) {
             ("containerd", Some(major), Some(minor)) => (major, minor) >= (1, 7),
@@ -88,13 +88,13 @@ impl Cri {
                 _ => unavailable(transport::root_cause(&status)),
             })?
             .into_inner();
-        Ok(Self { services, identity: Arc::new(Identity::of(response)) })
+        Ok(Self { services, identity: Arc::new(Identity::from_response(response)) })
     }
 
     /// A client whose runtime is unavailable.
     #[cfg(test)]
-    pub(crate) fn absent() -> Self {
-        let services = Services::new("unix:///run/no-runtime-is-here.sock").expect("a socket's path");
+    pub(crate) fn unavailable() -> Self {
+        let services = Services::new("unix:///run/no-runtime-is-here.sock").expect("valid socket path");
         Self { services, identity: Arc::new(Identity { name: "absent".into(), version: "0".into() }) }
     }
 
@@ -103,37 +103,43 @@ impl Cri {
         &self.identity
     }
 
-    /// Name and version of the runtime that is behind the socket now.
+    /// Queries the runtime for its current name and version.
     pub async fn version(&self) -> Result<Identity> {
         let request = pb::VersionRequest { version: "0.1.0".into() };
         let call = async { self.services.runtime().version(request).await };
-        Ok(Identity::of(self.call("Version", Duration::from_secs(10), call).await?))
+        Ok(Identity::from_response(self.method("Version", Duration::from_secs(10), call).await?))
     }
 
-    async fn call<T, F>(&self, call: &'static str, limit: Duration, future: F) -> Result<T>
+    async fn method<T, F>(&self, method: &'static str, timeout: Duration, future: F) -> Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        let response = match tokio::time::timeout(limit, future).await {
+        let response = match tokio::time::timeout(timeout, future).await {
             Ok(response) => response.map(Response::into_inner),
-            Err(_) => Err(Status::deadline_exceeded(format!("{call}: no response within {} s", limit.as_secs()))),
+            Err(_) => Err(Status::deadline_exceeded(format!("{method}: no response within {} s", timeout.as_secs()))),
         };
         if let Err(status) = &response {
-            metrics::counter!("kubelet_runtime_operations_errors_total", "operation_type" => call).increment(1);
-            tracing::debug!(call, code = ?status.code(), message = status.message(), "CRI call failed");
+            metrics::counter!("kubelet_runtime_operations_errors_total", "operation_type" => method).increment(1);
+            tracing::debug!(method, code = ?status.code(), message = status.message(), "CRI call failed");
         }
-        response.map_err(|status| Error::Cri { call, status: Box::new(status) })
+        response.map_err(|status| Error::Cri { call: method, status: Box::new(status) })
     }
 
-    /// Like [`Cri::call`], in a span of its own. For calls that change something.
-    async fn traced<T, F>(&self, call: &'static str, limit: Duration, span: tracing::Span, future: F) -> Result<T>
+    /// Like [`Cri::method`], in a span of its own. For calls that change something.
+    async fn call_traced<T, F>(
+        &self,
+        method: &'static str,
+        timeout: Duration,
+        span: tracing::Span,
+        future: F,
+    ) -> Result<T>
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
         let started = std::time::Instant::now();
-        span.attribute(RPC_METHOD, call);
-        let response = self.call(call, limit, future).instrument(span.clone()).await;
-        metrics::histogram!("kubelet_runtime_operations_duration_seconds", "operation_type" => call)
+        span.attribute(RPC_METHOD, method);
+        let response = self.method(method, timeout, future).instrument(span.clone()).await;
+        metrics::histogram!("kubelet_runtime_operations_duration_seconds", "operation_type" => method)
             .record(started.elapsed().as_secs_f64());
         if let Err(error) = &response {
             span.fail(error.to_string());
@@ -144,7 +150,7 @@ impl Cri {
     /// Conditions `RuntimeReady` and `NetworkReady`.
     pub async fn status(&self) -> Result<pb::StatusResponse> {
         let request = pb::StatusRequest { verbose: false };
-        self.call("Status", Duration::from_secs(10), async { self.services.runtime().status(request).await }).await
+        self.method("Status", Duration::from_secs(10), async { self.services.runtime().status(request).await }).await
     }
 
     /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
@@ -157,62 +163,62 @@ impl Cri {
     pub async fn run_pod_sandbox(&self, config: pb::PodSandboxConfig, handler: &str) -> Result<String> {
         let request = pb::RunPodSandboxRequest { config: Some(config), runtime_handler: handler.to_owned() };
         let span = transport::span("cri.RunPodSandbox");
-        let call = async { self.services.runtime().run_pod_sandbox(transport::carry(request)).await };
-        Ok(self.traced("RunPodSandbox", CALL * 2, span, call).await?.pod_sandbox_id)
+        let call = async { self.services.runtime().run_pod_sandbox(transport::traced_request(request)).await };
+        Ok(self.call_traced("RunPodSandbox", CALL_TIMEOUT * 2, span, call).await?.pod_sandbox_id)
     }
 
-    /// Stops what runs in a sandbox and frees its network.
+    /// Stops a sandbox's containers and releases its network.
     pub async fn stop_pod_sandbox(&self, id: &str) -> Result<()> {
         let request = pb::StopPodSandboxRequest { pod_sandbox_id: id.to_owned() };
         let span = transport::span("cri.StopPodSandbox");
-        let call = async { self.services.runtime().stop_pod_sandbox(transport::carry(request)).await };
-        self.traced("StopPodSandbox", CALL, span, call).await.map(|_| ())
+        let call = async { self.services.runtime().stop_pod_sandbox(transport::traced_request(request)).await };
+        self.call_traced("StopPodSandbox", CALL_TIMEOUT, span, call).await.map(|_| ())
     }
 
     /// Removes a sandbox and its containers.
     pub async fn remove_pod_sandbox(&self, id: &str) -> Result<()> {
         let request = pb::RemovePodSandboxRequest { pod_sandbox_id: id.to_owned() };
         let span = transport::span("cri.RemovePodSandbox");
-        let call = async { self.services.runtime().remove_pod_sandbox(transport::carry(request)).await };
-        self.traced("RemovePodSandbox", CALL, span, call).await.map(|_| ())
+        let call = async { self.services.runtime().remove_pod_sandbox(transport::traced_request(request)).await };
+        self.call_traced("RemovePodSandbox", CALL_TIMEOUT, span, call).await.map(|_| ())
     }
 
-    /// Sandboxes, of one Pod or of all.
+    /// Lists the sandboxes of one Pod, or of all Pods.
     pub async fn list_pod_sandboxes(&self, pod_uid: Option<&str>) -> Result<Vec<pb::PodSandbox>> {
         let filter = pod_uid
-            .map(|uid| pb::PodSandboxFilter { label_selector: names::of_pod(uid), ..Default::default() })
+            .map(|uid| pb::PodSandboxFilter { label_selector: names::pod_selector(uid), ..Default::default() })
             .unwrap_or_default();
         let request = pb::ListPodSandboxRequest { filter: Some(filter) };
         let call = async { self.services.runtime().list_pod_sandbox(request).await };
-        Ok(self.call("ListPodSandbox", CALL, call).await?.items)
+        Ok(self.method("ListPodSandbox", CALL_TIMEOUT, call).await?.items)
     }
 
     /// One sandbox, with its addresses.
     pub async fn pod_sandbox_status(&self, id: &str) -> Result<Option<pb::PodSandboxStatus>> {
         let request = pb::PodSandboxStatusRequest { pod_sandbox_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().pod_sandbox_status(request).await };
-        match self.call("PodSandboxStatus", CALL, call).await {
+        match self.method("PodSandboxStatus", CALL_TIMEOUT, call).await {
             Ok(response) => Ok(response.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Containers, of one Pod or of all.
+    /// Lists the containers of one Pod, or of all Pods.
     pub async fn list_containers(&self, pod_uid: Option<&str>) -> Result<Vec<pb::Container>> {
         let filter = pod_uid
-            .map(|uid| pb::ContainerFilter { label_selector: names::of_pod(uid), ..Default::default() })
+            .map(|uid| pb::ContainerFilter { label_selector: names::pod_selector(uid), ..Default::default() })
             .unwrap_or_default();
         let request = pb::ListContainersRequest { filter: Some(filter) };
         let call = async { self.services.runtime().list_containers(request).await };
-        Ok(self.call("ListContainers", CALL, call).await?.containers)
+        Ok(self.method("ListContainers", CALL_TIMEOUT, call).await?.containers)
     }
 
-    /// One container in full; `None` when it is gone.
+    /// The full status of a container; `None` if it no longer exists.
     pub async fn container_status(&self, id: &str) -> Result<Option<pb::ContainerStatus>> {
         let request = pb::ContainerStatusRequest { container_id: id.to_owned(), verbose: false };
         let call = async { self.services.runtime().container_status(request).await };
-        match self.call("ContainerStatus", CALL, call).await {
+        match self.method("ContainerStatus", CALL_TIMEOUT, call).await {
             Ok(response) => Ok(response.status),
             Err(error) if error.is_not_found() => Ok(None),
             Err(error) => Err(error),
@@ -234,25 +240,25 @@ impl Cri {
             config: Some(config),
             sandbox_config: Some(sandbox_config),
         };
-        let call = async { self.services.runtime().create_container(transport::carry(request)).await };
-        Ok(self.traced("CreateContainer", CALL, span, call).await?.container_id)
+        let call = async { self.services.runtime().create_container(transport::traced_request(request)).await };
+        Ok(self.call_traced("CreateContainer", CALL_TIMEOUT, span, call).await?.container_id)
     }
 
     /// Starts a created container.
     pub async fn start_container(&self, id: &str) -> Result<()> {
         let request = pb::StartContainerRequest { container_id: id.to_owned() };
         let span = transport::span("cri.StartContainer");
-        let call = async { self.services.runtime().start_container(transport::carry(request)).await };
-        self.traced("StartContainer", CALL, span, call).await.map(|_| ())
+        let call = async { self.services.runtime().start_container(transport::traced_request(request)).await };
+        self.call_traced("StartContainer", CALL_TIMEOUT, span, call).await.map(|_| ())
     }
 
     /// Sends the stop signal, and SIGKILL after the grace period.
     pub async fn stop_container(&self, id: &str, grace_seconds: i64) -> Result<()> {
         let request = pb::StopContainerRequest { container_id: id.to_owned(), timeout: grace_seconds };
         let span = transport::span("cri.StopContainer");
-        let limit = CALL + Duration::from_secs(grace_seconds.max(0).unsigned_abs());
-        let call = async { self.services.runtime().stop_container(transport::carry(request)).await };
-        self.traced("StopContainer", limit, span, call).await.map(|_| ())
+        let timeout = CALL_TIMEOUT + Duration::from_secs(grace_seconds.max(0).unsigned_abs());
+        let call = async { self.services.runtime().stop_container(transport::traced_request(request)).await };
+        self.call_traced("StopContainer", timeout, span, call).await.map(|_| ())
     }
 
     /// Changes the resources of a running container.
@@ -263,22 +269,23 @@ impl Cri {
             ..Default::default()
         };
         let span = transport::span("cri.UpdateContainerResources");
-        let call = async { self.services.runtime().update_container_resources(transport::carry(request)).await };
-        self.traced("UpdateContainerResources", CALL, span, call).await.map(drop)
+        let call =
+            async { self.services.runtime().update_container_resources(transport::traced_request(request)).await };
+        self.call_traced("UpdateContainerResources", CALL_TIMEOUT, span, call).await.map(drop)
     }
 
     /// Removes a stopped container.
     pub async fn remove_container(&self, id: &str) -> Result<()> {
         let request = pb::RemoveContainerRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().remove_container(request).await };
-        self.call("RemoveContainer", CALL, call).await.map(|_| ())
+        self.method("RemoveContainer", CALL_TIMEOUT, call).await.map(|_| ())
     }
 
     /// Makes the runtime reopen a container's log file after rotation.
     pub async fn reopen_container_log(&self, id: &str) -> Result<()> {
         let request = pb::ReopenContainerLogRequest { container_id: id.to_owned() };
         let call = async { self.services.runtime().reopen_container_log(request).await };
-        self.call("ReopenContainerLog", CALL, call).await.map(|_| ())
+        self.method("ReopenContainerLog", CALL_TIMEOUT, call).await.map(|_| ())
     }
 
     /// Runs a command to completion and returns its output. A timeout of zero means none.
@@ -289,54 +296,54 @@ impl Cri {
             timeout: i64::try_from(timeout.as_secs()).unwrap_or(i64::MAX),
         };
         // Without a timeout, the call is cancelled when the Pod is deleted.
-        let limit = if timeout.is_zero() { Duration::MAX } else { timeout + Duration::from_secs(2) };
+        let call_timeout = if timeout.is_zero() { Duration::MAX } else { timeout + Duration::from_secs(2) };
         let call = async { self.services.runtime().exec_sync(request).await };
-        self.call("ExecSync", limit, call).await
+        self.method("ExecSync", call_timeout, call).await
     }
 
     /// The streaming URL for a command.
     pub async fn exec(&self, request: pb::ExecRequest) -> Result<String> {
         let call = async { self.services.runtime().exec(request).await };
-        Ok(self.call("Exec", CALL, call).await?.url)
+        Ok(self.method("Exec", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The streaming URL for a running container.
     pub async fn attach(&self, request: pb::AttachRequest) -> Result<String> {
         let call = async { self.services.runtime().attach(request).await };
-        Ok(self.call("Attach", CALL, call).await?.url)
+        Ok(self.method("Attach", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The streaming URL for connections into a sandbox.
     pub async fn port_forward(&self, request: pb::PortForwardRequest) -> Result<String> {
         let call = async { self.services.runtime().port_forward(request).await };
-        Ok(self.call("PortForward", CALL, call).await?.url)
+        Ok(self.method("PortForward", CALL_TIMEOUT, call).await?.url)
     }
 
     /// The resource usage of all containers.
     pub async fn list_container_stats(&self) -> Result<Vec<pb::ContainerStats>> {
         let request = pb::ListContainerStatsRequest { filter: None };
         let call = async { self.services.runtime().list_container_stats(request).await };
-        Ok(self.call("ListContainerStats", CALL, call).await?.stats)
+        Ok(self.method("ListContainerStats", CALL_TIMEOUT, call).await?.stats)
     }
 
     /// The stream of container events, where the runtime has one.
     pub async fn container_events(&self) -> Result<tonic::Streaming<pb::ContainerEventResponse>> {
         let call = async { self.services.runtime().get_container_events(pb::GetEventsRequest {}).await };
-        self.call("GetContainerEvents", Duration::from_secs(10), call).await
+        self.method("GetContainerEvents", Duration::from_secs(10), call).await
     }
 
-    /// An image that the runtime has.
+    /// The status of an image; `None` if the runtime does not have it.
     pub async fn image_status(&self, image: &str) -> Result<Option<pb::Image>> {
         let spec = pb::ImageSpec { image: image.to_owned(), ..Default::default() };
         let request = pb::ImageStatusRequest { image: Some(spec), verbose: false };
         let call = async { self.services.images().image_status(request).await };
-        Ok(self.call("ImageStatus", CALL, call).await?.image)
+        Ok(self.method("ImageStatus", CALL_TIMEOUT, call).await?.image)
     }
 
     /// All images.
     pub async fn list_images(&self) -> Result<Vec<pb::Image>> {
         let call = async { self.services.images().list_images(pb::ListImagesRequest { filter: None }).await };
-        Ok(self.call("ListImages", CALL, call).await?.images)
+        Ok(self.method("ListImages", CALL_TIMEOUT, call).await?.images)
     }
 
     /// Pulls an image and returns its reference.
@@ -350,21 +357,21 @@ impl Cri {
         span.attribute(IMAGE, image.to_owned());
         let spec = pb::ImageSpec { image: image.to_owned(), ..Default::default() };
         let request = pb::PullImageRequest { image: Some(spec), auth, sandbox_config: Some(sandbox_config) };
-        let call = async { self.services.images().pull_image(transport::carry(request)).await };
-        Ok(self.traced("PullImage", PULL, span, call).await?.image_ref)
+        let call = async { self.services.images().pull_image(transport::traced_request(request)).await };
+        Ok(self.call_traced("PullImage", PULL_TIMEOUT, span, call).await?.image_ref)
     }
 
     /// Removes an image with all its tags.
     pub(crate) async fn remove_image(&self, id: &str) -> Result<()> {
         let spec = pb::ImageSpec { image: id.to_owned(), ..Default::default() };
         let call = async { self.services.images().remove_image(pb::RemoveImageRequest { image: Some(spec) }).await };
-        self.call("RemoveImage", CALL, call).await.map(drop)
+        self.method("RemoveImage", CALL_TIMEOUT, call).await.map(drop)
     }
 
     /// The name of the sandbox image, if the runtime's verbose status has it, as containerd's does.
     pub(crate) async fn sandbox_image(&self) -> Result<Option<String>> {
         let call = async { self.services.runtime().status(pb::StatusRequest { verbose: true }).await };
-        let info = self.call("Status", CALL, call).await?.info;
+        let info = self.method("Status", CALL_TIMEOUT, call).await?.info;
         let config = info.get("config").and_then(|text| serde_json::from_str::<serde_json::Value>(text).ok());
         Ok(config.and_then(|config| config["sandboxImage"].as_str().filter(|name| !name.is_empty()).map(str::to_owned)))
     }
@@ -372,7 +379,7 @@ impl Cri {
     /// The file systems that hold images.
     pub async fn image_fs_info(&self) -> Result<pb::ImageFsInfoResponse> {
         let call = async { self.services.images().image_fs_info(pb::ImageFsInfoRequest {}).await };
-        self.call("ImageFsInfo", CALL, call).await
+        self.method("ImageFsInfo", CALL_TIMEOUT, call).await
     }
 }
 
@@ -382,15 +389,32 @@ impl std::fmt::Debug for Cri {
     }
 }
 
+// === Deprecated aliases ===
+
+impl Identity {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `may_support_events`")]
+    pub fn may_tell_events(&self) -> bool {
+        self.may_support_events()
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn old_containerd_has_no_events() {
-        let may = |name: &str, version: &str| Identity { name: name.into(), version: version.into() }.may_tell_events();
-        assert!(!may("containerd", "1.6.20~ds1") && !may("containerd", "v1.6.36") && !may("containerd", "1.5.0"));
-        assert!(may("containerd", "v1.7.0") && may("containerd", "1.7.27") && may("containerd", "2.0.0"));
-        assert!(may("cri-o", "1.26.0") && may("containerd", "main"));
+        let supports =
+            |name: &str, version: &str| Identity { name: name.into(), version: version.into() }.may_support_events();
+        assert!(
+            !supports("containerd", "1.6.20~ds1")
+                && !supports("containerd", "v1.6.36")
+                && !supports("containerd", "1.5.0")
+        );
+        assert!(
+            supports("containerd", "v1.7.0") && supports("containerd", "1.7.27") && supports("containerd", "2.0.0")
+        );
+        assert!(supports("cri-o", "1.26.0") && supports("containerd", "main"));
     }
 }

@@ -1,5 +1,5 @@
 //! Labels and annotations by which sandboxes and containers are recognised. They are upstream's, so that crictl shows
-//! Pod names and one kubelet can take over what another one started.
+//! Pod names and one kubelet can adopt the containers that another one started.
 
 use k8s_openapi::api::core::v1::{Container, ContainerPort, LifecycleHandler, Pod};
 use std::collections::HashMap;
@@ -22,12 +22,12 @@ const PORTS: &str = "io.kubernetes.container.ports";
 const DELETION_GRACE: &str = "io.kubernetes.pod.deletionGracePeriod";
 const TERMINATION_GRACE: &str = "io.kubernetes.pod.terminationGracePeriod";
 
-/// The selector for all that belongs to a Pod.
-pub fn of_pod(uid: &str) -> HashMap<String, String> {
+/// The label selector for a Pod's sandboxes and containers.
+pub fn pod_selector(uid: &str) -> HashMap<String, String> {
     HashMap::from([(POD_UID.to_owned(), uid.to_owned())])
 }
 
-fn identity(pod: &Pod) -> [(String, String); 3] {
+fn identity_labels(pod: &Pod) -> [(String, String); 3] {
     let meta = &pod.metadata;
     [
         (POD_NAME.to_owned(), meta.name.clone().unwrap_or_default()),
@@ -39,7 +39,7 @@ fn identity(pod: &Pod) -> [(String, String); 3] {
 /// Labels of a sandbox: the Pod's own and its identity.
 pub fn sandbox_labels(pod: &Pod) -> HashMap<String, String> {
     let mut labels: HashMap<String, String> = pod.metadata.labels.clone().unwrap_or_default().into_iter().collect();
-    labels.extend(identity(pod));
+    labels.extend(identity_labels(pod));
     labels
 }
 
@@ -50,36 +50,36 @@ pub fn sandbox_annotations(pod: &Pod) -> HashMap<String, String> {
 
 /// Labels of a container.
 pub fn container_labels(pod: &Pod, container: &Container) -> HashMap<String, String> {
-    let mut labels = HashMap::from(identity(pod));
+    let mut labels = HashMap::from(identity_labels(pod));
     labels.insert(CONTAINER_NAME.to_owned(), container.name.clone());
     labels
 }
 
 /// Annotations of a container, which suffice to stop it when its Pod is no longer known.
 pub fn container_annotations(pod: &Pod, container: &Container, restart_count: u32) -> HashMap<String, String> {
-    let mut all = HashMap::from([
+    let mut annotations = HashMap::from([
         (HASH.to_owned(), format!("{:x}", container_hash(container))),
         (RESTART_COUNT.to_owned(), restart_count.to_string()),
         (TERMINATION_PATH.to_owned(), container.termination_message_path.clone().unwrap_or_default()),
         (TERMINATION_POLICY.to_owned(), container.termination_message_policy.clone().unwrap_or_default()),
     ]);
     if let Some(seconds) = pod.metadata.deletion_grace_period_seconds {
-        all.insert(DELETION_GRACE.to_owned(), seconds.to_string());
+        annotations.insert(DELETION_GRACE.to_owned(), seconds.to_string());
     }
     if let Some(seconds) = pod.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds) {
-        all.insert(TERMINATION_GRACE.to_owned(), seconds.to_string());
+        annotations.insert(TERMINATION_GRACE.to_owned(), seconds.to_string());
     }
     if let Some(handler) = container.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref())
         && let Ok(json) = serde_json::to_string(handler)
     {
-        all.insert(PRE_STOP.to_owned(), json);
+        annotations.insert(PRE_STOP.to_owned(), json);
     }
     if let Some(ports) = container.ports.as_ref().filter(|ports| !ports.is_empty())
         && let Ok(json) = serde_json::to_string(ports)
     {
-        all.insert(PORTS.to_owned(), json);
+        annotations.insert(PORTS.to_owned(), json);
     }
-    all
+    annotations
 }
 
 /// The values that are read back from a container's annotations.
@@ -104,8 +104,8 @@ pub struct Annotated {
 }
 
 impl Annotated {
-    /// Reads what [`container_annotations`] wrote; what is missing or broken is left at its default.
-    pub fn read(annotations: &HashMap<String, String>) -> Self {
+    /// Parses the output of [`container_annotations`]. Missing or invalid values get their defaults.
+    pub fn parsed(annotations: &HashMap<String, String>) -> Self {
         let get = |key: &str| annotations.get(key).map(String::as_str);
         Self {
             hash: get(HASH).and_then(|hex| u64::from_str_radix(hex, 16).ok()),
@@ -129,12 +129,28 @@ pub fn container_hash(container: &Container) -> u64 {
     u64::from(hash)
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `pod_selector`")]
+pub fn of_pod(uid: &str) -> HashMap<String, String> {
+    pod_selector(uid)
+}
+
+impl Annotated {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `parsed`")]
+    pub fn read(annotations: &HashMap<String, String>) -> Self {
+        Self::parsed(annotations)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn annotations_survive_the_runtime() {
+    fn annotations_round_trip() {
         let pod: Pod = serde_json::from_value(serde_json::json!({
             "metadata": {"name": "a", "namespace": "b", "uid": "c"},
             "spec": {"terminationGracePeriodSeconds": 7, "containers": [{"name": "x", "image": "i",
@@ -143,9 +159,9 @@ mod tests {
         }))
         .unwrap();
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let read = Annotated::read(&container_annotations(&pod, container, 3));
-        assert_eq!(read.hash, Some(container_hash(container)));
-        assert_eq!((read.restart_count, read.termination_grace_seconds), (3, Some(7)));
-        assert!(read.pre_stop.unwrap().exec.is_some());
+        let parsed = Annotated::parsed(&container_annotations(&pod, container, 3));
+        assert_eq!(parsed.hash, Some(container_hash(container)));
+        assert_eq!((parsed.restart_count, parsed.termination_grace_seconds), (3, Some(7)));
+        assert!(parsed.pre_stop.unwrap().exec.is_some());
     }
 }

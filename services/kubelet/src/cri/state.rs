@@ -60,7 +60,7 @@ pub struct ContainerState {
     pub image: String,
     /// The image's digest form: the API's `imageID`.
     pub image_ref: String,
-    /// Where its output goes.
+    /// The path of its log file.
     pub log_path: String,
     /// The annotations that the kubelet set when creating it.
     pub annotated: Annotated,
@@ -74,7 +74,7 @@ pub struct ContainerState {
     pub user: Option<ContainerUser>,
 }
 
-/// The settings of a container's cgroup that a resize changes. A limit of 0 is none.
+/// The settings of a container's cgroup that a resize changes. A limit of 0 means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Enforced {
     /// From the CPU request.
@@ -100,7 +100,7 @@ impl From<&pb::LinuxContainerResources> for Enforced {
 pub struct SandboxState {
     /// The runtime's id.
     pub id: String,
-    /// Counts the sandboxes of a Pod.
+    /// The attempt number of this sandbox within its Pod.
     pub attempt: u32,
     /// Its namespaces and network are set up.
     pub ready: bool,
@@ -143,7 +143,7 @@ impl PodState {
         self.sandboxes.first().filter(|sandbox| sandbox.ready).map(|sandbox| sandbox.ips.as_slice()).unwrap_or_default()
     }
 
-    /// Nothing of the Pod is in the runtime any more.
+    /// Whether the runtime has no sandboxes or containers for the Pod.
     pub fn is_empty(&self) -> bool {
         self.sandboxes.is_empty() && self.containers.is_empty()
     }
@@ -154,21 +154,21 @@ impl Cri {
     pub async fn pod_state(&self, uid: &str) -> Result<PodState> {
         let (sandboxes, containers) =
             tokio::try_join!(self.list_pod_sandboxes(Some(uid)), self.list_containers(Some(uid)))?;
-        let owners: HashMap<&str, &str> =
+        let sandbox_ids: HashMap<&str, &str> =
             containers.iter().map(|c| (c.id.as_str(), c.pod_sandbox_id.as_str())).collect();
         let statuses: FuturesUnordered<_> = containers.iter().map(|c| self.container_status(&c.id)).collect();
-        let details: FuturesUnordered<_> = sandboxes.iter().map(|s| self.pod_sandbox_status(&s.id)).collect();
-        let (statuses, details): (Vec<_>, Vec<_>) =
-            tokio::try_join!(statuses.try_collect::<Vec<_>>(), details.try_collect::<Vec<_>>())?;
+        let sandbox_statuses: FuturesUnordered<_> = sandboxes.iter().map(|s| self.pod_sandbox_status(&s.id)).collect();
+        let (statuses, sandbox_statuses): (Vec<_>, Vec<_>) =
+            tokio::try_join!(statuses.try_collect::<Vec<_>>(), sandbox_statuses.try_collect::<Vec<_>>())?;
 
         let mut state = PodState {
-            sandboxes: details.into_iter().flatten().map(sandbox).collect(),
+            sandboxes: sandbox_statuses.into_iter().flatten().map(sandbox_state).collect(),
             containers: statuses
                 .into_iter()
                 .flatten()
                 .map(|status| {
-                    let owner = owners.get(status.id.as_str()).copied().unwrap_or_default().to_owned();
-                    container(status, owner)
+                    let sandbox_id = sandbox_ids.get(status.id.as_str()).copied().unwrap_or_default().to_owned();
+                    container_state(status, sandbox_id)
                 })
                 .collect(),
         };
@@ -178,7 +178,7 @@ impl Cri {
     }
 }
 
-fn sandbox(status: pb::PodSandboxStatus) -> SandboxState {
+fn sandbox_state(status: pb::PodSandboxStatus) -> SandboxState {
     let ready = status.state() == pb::PodSandboxState::SandboxReady;
     let network = status.network.unwrap_or_default();
     let ips = std::iter::once(network.ip)
@@ -200,10 +200,10 @@ fn sandbox(status: pb::PodSandboxStatus) -> SandboxState {
     }
 }
 
-fn container(status: pb::ContainerStatus, sandbox_id: String) -> ContainerState {
+fn container_state(status: pb::ContainerStatus, sandbox_id: String) -> ContainerState {
     let stage = Stage::from(status.state());
     let exited = stage == Stage::Exited;
-    let annotated = Annotated::read(&status.annotations);
+    let annotated = Annotated::parsed(&status.annotations);
     let recursive = status.mounts.iter().filter(|mount| mount.recursive_read_only);
     let user = status.user.and_then(|user| user.linux).map(|user| LinuxContainerUser {
         uid: user.uid,

@@ -12,7 +12,7 @@ use trireme_telemetry::attributes::RPC_SYSTEM;
 use trireme_telemetry::{Hop, Kind, Parent};
 
 /// On a node with a few hundred Pods, a list exceeds tonic's default of 4 MiB.
-const MESSAGE: usize = 16 << 20;
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 #[derive(Clone)]
 pub(super) struct Services {
@@ -34,14 +34,14 @@ impl Services {
 
     pub(super) fn runtime(&self) -> RuntimeServiceClient<Channel> {
         RuntimeServiceClient::new(self.channel.clone())
-            .max_decoding_message_size(MESSAGE)
-            .max_encoding_message_size(MESSAGE)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 
     pub(super) fn images(&self) -> ImageServiceClient<Channel> {
         ImageServiceClient::new(self.channel.clone())
-            .max_decoding_message_size(MESSAGE)
-            .max_encoding_message_size(MESSAGE)
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES)
     }
 }
 
@@ -75,8 +75,8 @@ pub(super) fn span(name: &'static str) -> tracing::Span {
     trireme_telemetry::span(name).kind(Kind::Client).parent(parent).attribute(RPC_SYSTEM, "grpc").start()
 }
 
-/// The request with the current trace context, for runtimes that trace too.
-pub(crate) fn carry<T>(message: T) -> Request<T> {
+/// Wraps `message` in a request that propagates the current trace context to the runtime.
+pub(crate) fn traced_request<T>(message: T) -> Request<T> {
     let mut request = Request::new(message);
     if let Some(parent) = trireme_telemetry::current()
         && let Ok(value) = parent.to_string().parse()

@@ -15,7 +15,7 @@ pub(crate) use pb::node_service_capability::rpc::Type as Capability;
 /// As upstream. A call that exceeds it is repeated, which the specification requires drivers to tolerate.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A failed call, worded as Go's gRPC clients word it.
+/// A failed call, formatted like the errors of Go's gRPC client.
 #[derive(Debug, thiserror::Error)]
 #[error("rpc error: code = {:?} desc = {}", .0.code(), .0.message())]
 pub(crate) struct CallError(pub(crate) Status);
@@ -50,8 +50,9 @@ impl Driver {
         if info.node_id.is_empty() {
             return Err(Error::Pod("NodeGetInfo returned an empty node ID".into()));
         }
-        let listed = client.node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await.map_err(CallError)?;
-        let capabilities = listed.into_inner().capabilities.iter().filter_map(|one| Some(one.rpc?.r#type())).collect();
+        let response = client.node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await.map_err(CallError)?;
+        let capabilities =
+            response.into_inner().capabilities.iter().filter_map(|capability| Some(capability.rpc?.r#type())).collect();
         Ok(Self { name, info, capabilities, client })
     }
 
@@ -92,7 +93,7 @@ impl Driver {
             None => tracing::Span::none(),
         };
         span.attribute(RPC_METHOD, method);
-        let mut request = span.in_scope(|| crate::cri::carry(message));
+        let mut request = span.in_scope(|| crate::cri::traced_request(message));
         request.set_timeout(TIMEOUT);
 
         let started = Instant::now();

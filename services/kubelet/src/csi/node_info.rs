@@ -1,4 +1,4 @@
-//! What the CSINode and the Node should say about the registered drivers. No I/O.
+//! Computes the desired CSINode and Node metadata for the registered drivers. No I/O.
 
 use k8s_openapi::api::core::v1::Node;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver, VolumeNodeResources};
@@ -7,13 +7,13 @@ use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use trireme_proto::csi::v1::NodeGetInfoResponse;
 
-const NODE_IDS: &str = "csi.volume.kubernetes.io/nodeid";
+const NODE_ID_ANNOTATION: &str = "csi.volume.kubernetes.io/nodeid";
 
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     /// The CSINode's `spec.drivers`.
     pub(super) drivers: Vec<CSINodeDriver>,
-    /// A merge patch of the Node's labels and annotations, unless they are right.
+    /// A merge patch of the Node's labels and annotations, unless they are up to date.
     pub(super) node_patch: Option<Value>,
     /// Why drivers were left out.
     pub(super) collisions: Vec<String>,
@@ -47,14 +47,14 @@ pub(super) fn plan<'a>(node: &Node, drivers: impl IntoIterator<Item = (&'a str, 
     labels.retain(|key, _| !old_labels.contains_key(key));
     let ids: BTreeMap<_, _> = plan.drivers.iter().map(|driver| (&driver.name, &driver.node_id)).collect();
     let ids = (!ids.is_empty()).then(|| json!(ids).to_string());
-    let old_ids = node.metadata.annotations.as_ref().and_then(|annotations| annotations.get(NODE_IDS));
+    let old_ids = node.metadata.annotations.as_ref().and_then(|annotations| annotations.get(NODE_ID_ANNOTATION));
     if !labels.is_empty() || ids.as_ref() != old_ids {
-        plan.node_patch = Some(json!({"metadata": {"labels": labels, "annotations": {NODE_IDS: ids}}}));
+        plan.node_patch = Some(json!({"metadata": {"labels": labels, "annotations": {NODE_ID_ANNOTATION: ids}}}));
     }
     plan
 }
 
-/// The CSINode to write next, or `None` if `old` is right.
+/// The CSINode to write next, or `None` if `old` is up to date.
 ///
 /// A driver's entry is immutable, so one that differs is removed by this write and added by the next.
 pub(super) fn next_csi_node(node: &Node, old: Option<&CSINode>, drivers: &[CSINodeDriver]) -> Option<CSINode> {
@@ -67,8 +67,8 @@ pub(super) fn next_csi_node(node: &Node, old: Option<&CSINode>, drivers: &[CSINo
         uid: node.metadata.uid.clone().unwrap_or_default(),
         ..OwnerReference::default()
     }]);
-    let listed = std::mem::take(&mut new.spec.drivers);
-    let is_changed = |driver: &CSINodeDriver| listed.iter().any(|old| old.name == driver.name && old != driver);
+    let existing = std::mem::take(&mut new.spec.drivers);
+    let is_changed = |driver: &CSINodeDriver| existing.iter().any(|old| old.name == driver.name && old != driver);
     new.spec.drivers = drivers.iter().filter(|driver| !is_changed(driver)).cloned().collect();
     (old != Some(&new)).then_some(new)
 }
@@ -92,12 +92,12 @@ mod tests {
         let plan = plan(&node(json!({})), [("a", &info("i-1", "east")), ("b", &info("vm", "west"))]);
         let entry = json!({"name": "a", "nodeID": "i-1", "topologyKeys": ["zone"], "allocatable": {"count": 25}});
         assert_eq!(json!(plan.drivers), json!([entry]));
-        let metadata = json!({"labels": {"zone": "east"}, "annotations": {NODE_IDS: r#"{"a":"i-1"}"#}});
+        let metadata = json!({"labels": {"zone": "east"}, "annotations": {NODE_ID_ANNOTATION: r#"{"a":"i-1"}"#}});
         assert_eq!(plan.node_patch, Some(json!({"metadata": metadata})));
         assert_eq!(plan.collisions.len(), 1);
 
         assert_eq!(super::plan(&node(metadata.clone()), [("a", &info("i-1", "east"))]).node_patch, None);
-        let removal = json!({"metadata": {"labels": {}, "annotations": {NODE_IDS: null}}});
+        let removal = json!({"metadata": {"labels": {}, "annotations": {NODE_ID_ANNOTATION: null}}});
         assert_eq!(super::plan(&node(metadata), []).node_patch, Some(removal));
     }
 

@@ -3,7 +3,7 @@
 use super::driver::{self, CallError, Driver};
 use crate::blocking;
 use crate::error::{Error, Result};
-use crate::volumes::make_closed;
+use crate::volumes::create_private_dir;
 use actix::{Actor, ActorFutureExt as _, AsyncContext as _, Context, WrapFuture as _};
 use std::collections::{BTreeMap, HashMap};
 use std::os::unix::fs::{FileTypeExt as _, MetadataExt as _};
@@ -16,15 +16,15 @@ use trireme_proto::pluginregistration::{InfoRequest, PluginInfo, RegistrationSta
 use trireme_service::actor::{self, Address, Limits};
 use trireme_service::backoff::exponential;
 
-const SCAN_PERIOD: Duration = Duration::from_secs(1);
+const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_RETRY: Duration = Duration::from_secs(120);
+const MAX_RETRY_DELAY: Duration = Duration::from_secs(120);
 
 /// The drivers that can be called.
 #[derive(Debug, Default)]
 pub(super) struct Registered {
     pub(super) drivers: BTreeMap<String, Arc<Driver>>,
-    /// Every socket that existed at startup has been tried, so a driver that is missing here is really gone.
+    /// Every socket that existed at startup has been tried, so a driver that is missing here has really been removed.
     pub(super) is_complete: bool,
 }
 
@@ -56,7 +56,7 @@ enum State {
 impl Registry {
     pub(super) fn start(root_dir: &Path) -> Result<(Address<Self>, watch::Receiver<Registered>)> {
         let dir = root_dir.join("plugins_registry");
-        make_closed(&dir)?;
+        create_private_dir(&dir)?;
         let (registered, receiver) = watch::channel(Registered::default());
         let create = move || Self { dir: dir.clone(), sockets: HashMap::new(), registered: registered.clone() };
         Ok((actor::spawn("plugin registry", create, Limits::default()), receiver))
@@ -64,11 +64,11 @@ impl Registry {
 
     fn scan(&mut self, ctx: &mut Context<Self>) {
         let dir = self.dir.clone();
-        ctx.spawn(blocking::run(move || Ok(sockets(&dir))).into_actor(self).map(|found, registry, ctx| {
+        ctx.spawn(blocking::run(move || Ok(find_sockets(&dir))).into_actor(self).map(|found, registry, ctx| {
             if let Ok(found) = found {
                 registry.reconcile(found, ctx);
             }
-            ctx.run_later(SCAN_PERIOD, Self::scan);
+            ctx.run_later(SCAN_INTERVAL, Self::scan);
         }));
     }
 
@@ -96,7 +96,7 @@ impl Registry {
             }
             Err(error) => {
                 tracing::warn!(%error, socket = %path.display(), "failed to register plugin");
-                let backoff = exponential(SCAN_PERIOD, MAX_RETRY, socket.failures);
+                let backoff = exponential(SCAN_INTERVAL, MAX_RETRY_DELAY, socket.failures);
                 socket.failures += 1;
                 State::Due(Instant::now() + backoff)
             }
@@ -105,7 +105,7 @@ impl Registry {
     }
 
     fn publish(&self) {
-        // During a driver's upgrade two sockets may carry one name; the newer one wins.
+        // During a driver's upgrade two sockets may have the same name; the newer one wins.
         let mut sockets: Vec<&Socket> = self.sockets.values().collect();
         sockets.sort_by_key(|socket| socket.identity);
         let mut drivers = BTreeMap::new();
@@ -134,13 +134,13 @@ impl Actor for Registry {
 }
 
 /// The sockets at any depth below `dir`, except hidden ones. Blocks.
-fn sockets(dir: &Path) -> HashMap<PathBuf, Identity> {
+fn find_sockets(dir: &Path) -> HashMap<PathBuf, Identity> {
     let mut found = HashMap::new();
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     for entry in entries.filter(|entry| !entry.file_name().as_encoded_bytes().starts_with(b".")) {
         let Ok(metadata) = entry.metadata() else { continue };
         if metadata.is_dir() {
-            found.extend(sockets(&entry.path()));
+            found.extend(find_sockets(&entry.path()));
         } else if metadata.file_type().is_socket() {
             let created = metadata.modified().unwrap_or(SystemTime::UNIX_EPOCH);
             found.insert(entry.path(), Identity { created, inode: metadata.ino() });
@@ -149,7 +149,7 @@ fn sockets(dir: &Path) -> HashMap<PathBuf, Identity> {
     found
 }
 
-/// Performs the handshake. The plugin learns the outcome, whatever it is.
+/// Performs the registration handshake, and notifies the plugin of success or failure.
 async fn register(socket: PathBuf) -> Result<Driver> {
     let mut plugin = RegistrationClient::new(driver::channel(&socket, HANDSHAKE_TIMEOUT)?);
     let info = plugin.get_info(InfoRequest {}).await.map_err(CallError)?.into_inner();
@@ -173,7 +173,7 @@ fn validate(info: &PluginInfo) -> Result<()> {
     }
     if !info.supported_versions.iter().any(|version| version.trim_start_matches('v').starts_with("1.")) {
         let (name, versions) = (&info.name, &info.supported_versions);
-        return Err(Error::Pod(format!("CSI driver {name} supports the versions {versions:?}, and not version 1")));
+        return Err(Error::Pod(format!("CSI driver {name} supports versions {versions:?}, but version 1 is required")));
     }
     Ok(())
 }

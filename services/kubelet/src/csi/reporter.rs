@@ -17,9 +17,9 @@ use trireme_client::context::untraced;
 use trireme_client::{Client, Patch, PatchParams, PostParams};
 use trireme_service::actor::{self, Address, Limits};
 
-const RETRY: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Restores both reports after the Node has been deleted and registered again.
-const RESYNC: Duration = Duration::from_secs(300);
+const RESYNC_INTERVAL: Duration = Duration::from_secs(300);
 
 pub(super) struct Sources {
     pub(super) client: Client,
@@ -49,7 +49,7 @@ impl Actor for Reporter {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Context<Self>) {
-        ctx.spawn(actix::fut::wrap_future(untraced(self.sources.clone().follow_drivers())));
+        ctx.spawn(actix::fut::wrap_future(untraced(self.sources.clone().watch_drivers())));
         ctx.notify(ReportVolumes);
     }
 }
@@ -61,9 +61,9 @@ impl Handler<ReportVolumes> for Reporter {
     fn handle(&mut self, _: ReportVolumes, _: &mut Context<Self>) -> Self::Result {
         let report = actix::fut::wrap_future(untraced(self.sources.clone().report_volumes()));
         AtomicResponse::new(Box::pin(report.map(|outcome, reporter: &mut Self, ctx| {
-            let next = ctx.notify_later(ReportVolumes, if outcome.is_ok() { RESYNC } else { RETRY });
-            if let Some(earlier) = reporter.next_report.replace(next) {
-                ctx.cancel_future(earlier);
+            let next = ctx.notify_later(ReportVolumes, if outcome.is_ok() { RESYNC_INTERVAL } else { RETRY_DELAY });
+            if let Some(previous) = reporter.next_report.replace(next) {
+                ctx.cancel_future(previous);
             }
             outcome
         })))
@@ -84,7 +84,7 @@ impl Sources {
         Ok(nodes.patch_status(&self.node_name, &PatchParams::default(), &patch).await?)
     }
 
-    async fn follow_drivers(self: Arc<Self>) {
+    async fn watch_drivers(self: Arc<Self>) {
         let mut registered = self.registered.clone();
         while registered.wait_for(|registered| registered.is_complete).await.is_ok() {
             let outcome = self.report_drivers().await;
@@ -92,7 +92,9 @@ impl Sources {
             if let Some(error) = outcome.as_ref().err().filter(|error| !error.is_not_found()) {
                 tracing::info!(%error, "failed to update the CSINode");
             }
-            let _ = tokio::time::timeout(if outcome.is_ok() { RESYNC } else { RETRY }, registered.changed()).await;
+            let _ =
+                tokio::time::timeout(if outcome.is_ok() { RESYNC_INTERVAL } else { RETRY_DELAY }, registered.changed())
+                    .await;
         }
     }
 

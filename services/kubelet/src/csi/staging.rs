@@ -4,7 +4,7 @@
 //! first call to its driver until after the last. The directory holds the staging path and one file for each user.
 
 use crate::error::{Error, Result};
-use crate::volumes::make_closed;
+use crate::volumes::create_private_dir;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
@@ -49,7 +49,7 @@ pub(crate) struct StagedVolume<'a> {
 impl Staging {
     pub(super) fn open(root_dir: &Path) -> Result<Self> {
         let root = root_dir.join("plugins/kubernetes.io/csi");
-        make_closed(&root)?;
+        create_private_dir(&root)?;
         Ok(Self { root, locked: Arc::default() })
     }
 
@@ -83,13 +83,13 @@ impl StagedVolume<'_> {
     }
 
     pub(crate) fn add_user(&self, user: &str, is_attachable: bool) -> Result<()> {
-        make_closed(&self.staging_path())?;
-        make_closed(&self.dir.join(USERS))?;
+        create_private_dir(&self.staging_path())?;
+        create_private_dir(&self.dir.join(USERS))?;
         let write = |file: PathBuf, text: &str| fs::write(&file, text).map_err(|error| Error::io("write", file, error));
         write(self.dir.join(USERS).join(user), "")?;
         let (file, name) = (self.dir.join(UNIQUE_NAME), self.id.unique_name());
         // Rewriting it would let a concurrent report find it empty.
-        if is_attachable && !fs::read_to_string(&file).is_ok_and(|written| written == name) {
+        if is_attachable && !fs::read_to_string(&file).is_ok_and(|existing| existing == name) {
             write(file, &name)?;
         }
         Ok(())
@@ -120,8 +120,8 @@ impl Drop for StagedVolume<'_> {
 }
 
 fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
-    let listed = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    Ok(if_exists("list", dir, listed)?.unwrap_or_default())
+    let listing = fs::read_dir(dir).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    Ok(if_exists("list", dir, listing)?.unwrap_or_default())
 }
 
 /// Drivers keep files of their own next to the volumes' directories.

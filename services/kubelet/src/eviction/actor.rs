@@ -21,12 +21,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
 
-const PERIOD: Duration = Duration::from_secs(10);
+const MONITOR_INTERVAL: Duration = Duration::from_secs(10);
 /// How long an evicted Pod may take to release its resources after its grace period, before the next one is evicted.
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
-const CLEANUP_POLL: Duration = Duration::from_secs(1);
+const CLEANUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The pressure that admission and the Node's first status go by, before the eviction manager has started.
+/// The pressure used for admission and the Node's first status, before the eviction manager has started.
 pub(crate) async fn initial_pressure(config: &Config, stats: &StatsProvider) -> Result<Pressure> {
     let (mut monitor, now) = (Monitor::new(config), Instant::now());
     monitor.update(&observe(&stats.node().await?), now);
@@ -67,16 +67,16 @@ impl EvictionManager {
     /// One round. It schedules the next one when it is done, so rounds never overlap.
     fn synchronize(&mut self, ctx: &mut Context<Self>) {
         let stats = self.evictor.host.stats.clone();
-        let measured = async move { stats.node().await }.into_actor(self);
-        let evicted = measured.then(|node, manager, _| {
+        let measurement = async move { stats.node().await }.into_actor(self);
+        let eviction = measurement.then(|node, manager, _| {
             let shortage = node.map(|node| manager.record(&node));
             let (evictor, monitor) = (manager.evictor.clone(), manager.monitor.clone());
             async move { evictor.run(shortage?, &monitor).await }.into_actor(manager)
         });
-        ctx.spawn(evicted.map(|outcome, _, ctx| {
+        ctx.spawn(eviction.map(|outcome, _, ctx| {
             let has_evicted = outcome.inspect_err(|error| tracing::info!(%error, "failed to check for evictions"));
-            let pause = if has_evicted.unwrap_or_default() { Duration::ZERO } else { PERIOD };
-            ctx.run_later(pause, Self::synchronize);
+            let delay = if has_evicted.unwrap_or_default() { Duration::ZERO } else { MONITOR_INTERVAL };
+            ctx.run_later(delay, Self::synchronize);
         }));
     }
 
@@ -84,7 +84,7 @@ impl EvictionManager {
         let now = Instant::now();
         let shortage = self.monitor.update(&observe(node), now);
         let pressure = self.monitor.pressure(now);
-        self.pressure.send_if_modified(|known| std::mem::replace(known, pressure) != pressure);
+        self.pressure.send_if_modified(|current| std::mem::replace(current, pressure) != pressure);
         shortage
     }
 }
@@ -129,7 +129,7 @@ impl Evictor {
         let Host { api, stats, config, .. } = &*self.host;
         let (signal, resource) = (shortage.signal, shortage.signal.resource().name());
         api.events.node(true, "EvictionThresholdMet", format!("Attempting to reclaim {resource}"));
-        if frees_by_collection(signal, &stats.node().await?) {
+        if can_gc_reclaim(signal, &stats.node().await?) {
             self.collector.reclaim().await?;
             if monitor.is_relieved(&observe(&stats.node().await?)) {
                 tracing::info!(resource, "reclaimed enough without evicting a Pod");
@@ -165,7 +165,7 @@ impl Evictor {
         metrics::counter!("kubelet_evictions", "eviction_signal" => signal).increment(1);
         let removed = async {
             while !self.host.cri.pod_state(uid).await.is_ok_and(|state| state.is_empty()) {
-                tokio::time::sleep(CLEANUP_POLL).await;
+                tokio::time::sleep(CLEANUP_POLL_INTERVAL).await;
             }
         };
         if tokio::time::timeout(timeout, removed).await.is_err() {
@@ -175,8 +175,8 @@ impl Evictor {
     }
 }
 
-/// Whether dead containers and unused images lie on the filesystem that `signal` measures.
-fn frees_by_collection(signal: Signal, node: &NodeStats) -> bool {
+/// Whether dead containers and unused images are on the filesystem that `signal` measures.
+fn can_gc_reclaim(signal: Signal, node: &NodeStats) -> bool {
     match signal {
         Signal::ImageFsBytes | Signal::ImageFsInodes => true,
         Signal::NodeFsBytes | Signal::NodeFsInodes => !node.has_dedicated_image_fs,

@@ -15,14 +15,14 @@ struct Threshold {
     /// Zero for a hard threshold.
     grace_period: Duration,
     minimum_reclaim: Option<Amount>,
-    /// Since when it has been met without a break.
+    /// Since when it has been met continuously.
     met_since: Option<Instant>,
     last_met: Option<Instant>,
     /// It has been met for its grace period.
     is_due: bool,
 }
 
-/// A threshold that calls for an eviction.
+/// A threshold that requires an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Shortage {
     pub(super) signal: Signal,
@@ -60,14 +60,16 @@ impl Monitor {
             thresholds.push(hard);
         }
         thresholds.extend(policy.soft.iter().map(|soft| threshold(soft.signal, &soft.amount, soft.grace_period)));
-        thresholds.sort_by_key(|one| (one.signal.resource() != Resource::Memory, !one.is_hard(), one.signal));
+        thresholds.sort_by_key(|threshold| {
+            (threshold.signal.resource() != Resource::Memory, !threshold.is_hard(), threshold.signal)
+        });
         Self { thresholds, transition_period: config.pressure_period }
     }
 
     /// Records a measurement, and returns the most urgent threshold that has been met for its grace period.
     pub(super) fn update(&mut self, observations: &Observations, now: Instant) -> Option<Shortage> {
         for threshold in &mut self.thresholds {
-            // Once evictions have begun, they go on until the minimum reclaim is free as well.
+            // Once evictions have begun, they continue until the minimum reclaim is free as well.
             let is_met = threshold.is_met(observations, threshold.is_due);
             threshold.met_since = is_met.then(|| threshold.met_since.unwrap_or(now));
             threshold.last_met = if is_met { Some(now) } else { threshold.last_met };
@@ -76,7 +78,7 @@ impl Monitor {
         self.thresholds.iter().find(|threshold| threshold.is_due)?.shortage(observations)
     }
 
-    /// Whether garbage collection has freed enough for every threshold that was due, so that no Pod has to go.
+    /// Whether garbage collection has freed enough for every threshold that was due, so that no Pod has to be evicted.
     pub(super) fn is_relieved(&self, observations: &Observations) -> bool {
         !self.thresholds.iter().any(|threshold| threshold.is_due && threshold.is_met(observations, true))
     }
@@ -105,15 +107,15 @@ impl Threshold {
     fn is_met(&self, observations: &Observations, with_minimum_reclaim: bool) -> bool {
         let Some(observed) = observations.get(&self.signal) else { return false };
         let reclaim = self.minimum_reclaim.as_ref().filter(|_| with_minimum_reclaim);
-        let reclaim = reclaim.map_or(0, |amount| amount.of(observed.capacity));
-        observed.available < self.amount.of(observed.capacity).saturating_add(reclaim)
+        let reclaim = reclaim.map_or(0, |amount| amount.resolve(observed.capacity));
+        observed.available < self.amount.resolve(observed.capacity).saturating_add(reclaim)
     }
 
     fn shortage(&self, observations: &Observations) -> Option<Shortage> {
         let (observed, resource) = (observations.get(&self.signal)?, self.signal.resource());
         let threshold = match &self.amount {
             Amount::Absolute(quantity) => quantity.clone(),
-            share => resource.quantity(share.of(observed.capacity)),
+            percentage => resource.quantity(percentage.resolve(observed.capacity)),
         };
         let available = resource.quantity(observed.available);
         Some(Shortage { signal: self.signal, threshold, available, is_hard: self.is_hard() })
@@ -162,14 +164,14 @@ mod tests {
         ]);
         let pids = |available| [(Signal::Pids, available)];
         assert_eq!((node.update(0, &pids(199)), node.pressure(0).pids), (None, true));
-        assert_eq!(node.update(30, &pids(200)), None, "a break restarts the grace period");
+        assert_eq!(node.update(30, &pids(200)), None, "recovery restarts the grace period");
         assert_eq!([node.update(40, &pids(199)), node.update(99, &pids(199))], [None, None]);
         assert_eq!(node.update(100, &pids(199)), Some((Signal::Pids, false)));
         assert_eq!(node.update(110, &pids(99)), Some((Signal::Pids, true)));
     }
 
     #[test]
-    fn a_condition_outlasts_its_cause_by_the_transition_period() {
+    fn condition_persists_for_the_transition_period() {
         let mut node = Node::new(&[]);
         assert_eq!(node.update(0, &[(Signal::ImageFsInodes, 49)]), Some((Signal::ImageFsInodes, true)));
         assert_eq!(node.update(10, &[(Signal::ImageFsInodes, 50)]), None);
@@ -178,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn evictions_go_on_until_the_minimum_reclaim_is_free() {
+    fn evictions_continue_until_minimum_reclaim_is_met() {
         let mut node = Node::new(&["--eviction-minimum-reclaim=nodefs.available=5%"]);
         let disk = |available| [(Signal::NodeFsBytes, available)];
         assert_eq!(node.update(0, &disk(149)), None);

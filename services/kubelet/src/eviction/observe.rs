@@ -15,16 +15,16 @@ pub(super) struct Observation {
 pub(super) type Observations = BTreeMap<Signal, Observation>;
 
 pub(super) fn observe(node: &NodeStats) -> Observations {
-    let left = |used: u64, capacity: u64| Observation { available: capacity.saturating_sub(used), capacity };
+    let from_usage = |used: u64, capacity: u64| Observation { available: capacity.saturating_sub(used), capacity };
     let memory = |usage: &Option<Usage>| usage.as_ref()?.memory;
     let mut observations = Observations::new();
     if let Some(memory) = memory(&node.usage) {
-        observations.insert(Signal::Memory, left(memory.working_set, node.memory_capacity));
+        observations.insert(Signal::Memory, from_usage(memory.working_set, node.memory_capacity));
     }
     if let Some(pods) = memory(&node.pods_usage)
         && let Some(limit) = pods.limit
     {
-        observations.insert(Signal::AllocatableMemory, left(pods.working_set, limit));
+        observations.insert(Signal::AllocatableMemory, from_usage(pods.working_set, limit));
     }
     for (fs, bytes, inodes) in [
         (node.fs, Signal::NodeFsBytes, Signal::NodeFsInodes),
@@ -35,9 +35,9 @@ pub(super) fn observe(node: &NodeStats) -> Observations {
         observations.insert(inodes, Observation { available: fs.inodes_free, capacity: fs.inodes });
     }
     if let Some(pids) = node.pids {
-        observations.insert(Signal::Pids, left(pids.used, pids.limit));
+        observations.insert(Signal::Pids, from_usage(pids.used, pids.limit));
     }
-    // btrfs, for one, reports no inodes at all.
+    // Some filesystems, such as btrfs, report no inodes.
     observations.retain(|_, observation| observation.capacity > 0);
     observations
 }
@@ -49,7 +49,7 @@ mod tests {
     use crate::stats::model::{Filesystem, Pids};
 
     #[test]
-    fn each_measurement_gives_a_signal() {
+    fn each_measurement_yields_a_signal() {
         let usage = |working_set, limit| {
             Some(Usage { memory: Some(Memory { working_set, limit, ..Memory::default() }), ..Usage::default() })
         };

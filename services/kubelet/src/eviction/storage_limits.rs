@@ -47,7 +47,7 @@ fn container_limit(container: &Container) -> Option<QuantityText> {
     container.resources.as_ref()?.limits.as_ref()?.get(Resource::Storage.name()).cloned()
 }
 
-/// A limit of 0 is none.
+/// A limit of 0 means unlimited.
 fn exceeds(used: u64, limit: &QuantityText) -> bool {
     Quantity::parse(&limit.0).is_ok_and(|limit| limit.value() > 0 && used > limit.value().unsigned_abs())
 }

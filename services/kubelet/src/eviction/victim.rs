@@ -1,4 +1,4 @@
-//! Chooses the Pod to evict for a shortage, and words its eviction.
+//! Chooses the Pod to evict for a shortage, and builds its eviction message.
 
 use super::monitor::Shortage;
 use crate::cgroup::Usage;
@@ -80,7 +80,7 @@ pub(super) fn eviction(pod: &Pod, shortage: &Shortage, stats: Option<&PodStats>,
     Eviction { message, grace_seconds, is_disruption: true }
 }
 
-/// Only for a Pod that requests memory as a whole.
+/// Only for a Pod with a Pod-level memory request.
 fn pod_consumption(pod: &Pod, stats: &PodStats, resource: Resource) -> Option<String> {
     let request = requested(spec(pod).resources.as_ref(), resource).filter(|_| resource == Resource::Memory)?;
     Some(consumption(&format!("Pod {}", view::name(pod)), working_set(stats.usage.as_ref())?, &request, resource))
@@ -122,7 +122,7 @@ mod tests {
     }
 
     /// The stats of a Pod with this many mebibytes of memory, and as many threads.
-    fn using(name: &str, amount: u64) -> PodStats {
+    fn pod_stats(name: &str, amount: u64) -> PodStats {
         let memory = Some(Memory { working_set: amount << 20, ..Memory::default() });
         let usage = Some(Usage { memory, threads: Some(amount), ..Usage::default() });
         let container = ContainerStats { name: "c".into(), usage: usage.clone(), ..ContainerStats::default() };
@@ -149,14 +149,15 @@ mod tests {
             pod("critical", 2_000_000_000, 0),
         ];
         let usage = [("within", 800), ("important", 700), ("over", 120), ("far-over", 60), ("critical", 999)];
-        let snapshot = Snapshot { pods: usage.map(|(name, amount)| using(name, amount)).into(), ..Snapshot::default() };
+        let snapshot =
+            Snapshot { pods: usage.map(|(name, amount)| pod_stats(name, amount)).into(), ..Snapshot::default() };
         let by_memory = ["no-stats", "far-over", "over", "important", "within"];
         assert_eq!(order(pods.clone(), Signal::Memory, &snapshot), by_memory);
         assert_eq!(order(pods, Signal::Pids, &snapshot), ["within", "over", "far-over", "important", "no-stats"]);
     }
 
     #[test]
-    fn only_what_lies_on_the_full_filesystem_counts() {
+    fn only_usage_on_the_full_filesystem_counts() {
         let stats = |name: &str, layer, logs| {
             let used = |amount| Some(Filesystem { used_bytes: amount, inodes_used: amount, ..Filesystem::default() });
             let container = ContainerStats { rootfs: used(layer), logs: used(logs), ..ContainerStats::default() };
@@ -178,7 +179,7 @@ mod tests {
     fn an_eviction_has_upstreams_message_and_grace_period() {
         let memory = |mebibytes: u64| Resource::Memory.quantity(mebibytes << 20);
         let hard = Shortage { signal: Signal::Memory, threshold: memory(100), available: memory(64), is_hard: true };
-        let evicted = eviction(&pod("p", 0, 10), &hard, Some(&using("p", 50)), 20);
+        let evicted = eviction(&pod("p", 0, 10), &hard, Some(&pod_stats("p", 50)), 20);
         let message = "The node was low on resource: memory. Threshold quantity: 100Mi, available: 64Mi. \
                        Container c was using 50Mi, request is 10Mi, has larger consumption of memory. ";
         assert_eq!((evicted.message.as_str(), evicted.grace_seconds), (message, 1));

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use trireme_service::actor::{self, Address, Limits};
 
-const IMAGE_PERIOD: Duration = Duration::from_secs(300);
-const LOG_PERIOD: Duration = Duration::from_secs(60);
+const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(300);
+const LOG_GC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A handle to the garbage collector, which runs until the last handle is dropped.
 #[derive(Clone)]
@@ -63,10 +63,12 @@ impl Actor for Collector {
     fn started(&mut self, ctx: &mut Context<Self>) {
         // `wait` holds back messages and timers, so collections never overlap.
         ctx.wait(self.collect_images(Extent::ToLowThreshold));
-        ctx.run_interval(IMAGE_PERIOD, |collector, ctx| ctx.wait(collector.collect_images(Extent::ToLowThreshold)));
-        ctx.run_interval(LOG_PERIOD, |collector, ctx| {
-            let removed = remove_orphaned_logs(collector.host.clone(), collector.manager.clone());
-            ctx.wait(removed.into_actor(collector).map(|outcome, _, _| log_failure("logs", outcome)));
+        ctx.run_interval(IMAGE_GC_INTERVAL, |collector, ctx| {
+            ctx.wait(collector.collect_images(Extent::ToLowThreshold))
+        });
+        ctx.run_interval(LOG_GC_INTERVAL, |collector, ctx| {
+            let removal = remove_orphaned_logs(collector.host.clone(), collector.manager.clone());
+            ctx.wait(removal.into_actor(collector).map(|outcome, _, _| log_failure("logs", outcome)));
         });
     }
 }
@@ -75,8 +77,8 @@ impl Handler<Reclaim> for Collector {
     type Result = AtomicResponse<Self, ()>;
 
     fn handle(&mut self, _: Reclaim, _: &mut Context<Self>) -> Self::Result {
-        let removed = remove_finished_pods(self.host.clone(), self.manager.clone()).into_actor(self);
-        AtomicResponse::new(Box::pin(removed.then(|outcome, collector, _| {
+        let removal = remove_finished_pods(self.host.clone(), self.manager.clone()).into_actor(self);
+        AtomicResponse::new(Box::pin(removal.then(|outcome, collector, _| {
             log_failure("containers", outcome);
             collector.collect_images(Extent::All)
         })))
@@ -104,8 +106,8 @@ impl Collector {
         let policy = &self.host.config.image_gc;
         let fs = fs.unwrap_or_default();
         let required = if extent == Extent::All { 0 } else { images::bytes_to_free(&fs, policy) };
-        let wanted = if extent == Extent::All { u64::MAX } else { required };
-        ImagePlan { removals: self.history.plan(inventory, policy, wanted, Instant::now()), fs, required }
+        let bytes_to_free = if extent == Extent::All { u64::MAX } else { required };
+        ImagePlan { removals: self.history.plan(inventory, policy, bytes_to_free, Instant::now()), fs, required }
     }
 }
 

@@ -27,7 +27,7 @@ struct Record {
     last_used: Option<Instant>,
 }
 
-/// When each image was first seen and last used. As upstream, it starts afresh with the kubelet.
+/// When each image was first seen and last used. As upstream, it is reset when the kubelet restarts.
 #[derive(Debug, Default)]
 pub(super) struct History {
     records: HashMap<String, Record>,
@@ -52,7 +52,7 @@ impl History {
         let mut removals: Vec<Removal> = expired.into_iter().map(|(image, _)| removal(image, "age")).collect();
         let mut freed: u64 = removals.iter().map(|removal| removal.size).sum();
         for (image, record) in recent {
-            // A young image may have just been pulled for a container that does not exist yet.
+            // A new image may have just been pulled for a container that does not exist yet.
             if freed < bytes_to_free && now - record.first_seen >= policy.min_age {
                 freed += image.size;
                 removals.push(removal(image, "space"));
@@ -79,7 +79,7 @@ impl History {
     }
 }
 
-/// How much has to go to get from above the high threshold down to the low one.
+/// The bytes to free to get from above the high threshold down to the low one.
 pub(super) fn bytes_to_free(fs: &Filesystem, policy: &ImageGcPolicy) -> u64 {
     if policy.high_percent == 100 || used_percent(fs) < policy.high_percent {
         return 0;
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_least_recently_used_images_go_until_enough_is_free() {
+    fn removes_least_recently_used_images_until_enough_is_free() {
         let (mut history, start) = (History::default(), Instant::now());
         let all = ["recent", "earlier", "never", "pinned", "by-id", "by-tag", "young"];
         assert_eq!(history.plan(&inventory(&all[..6], &["earlier"]), &POLICY, 0, start), []);

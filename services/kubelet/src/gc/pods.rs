@@ -1,4 +1,4 @@
-//! Decides which Pods' containers and log directories can go.
+//! Decides which Pods' containers and log directories can be removed.
 
 use crate::pod::desired::Desired;
 use crate::pod::view;
@@ -12,7 +12,7 @@ pub(super) fn finished(pods: Vec<Desired>) -> impl Iterator<Item = Arc<Pod>> {
     pods.into_iter().map(|desired| desired.pod).filter(|pod| view::is_terminal_phase(view::phase(pod)))
 }
 
-/// Those of the directories, named `NAMESPACE_NAME_UID`, whose Pod is not on the node any more.
+/// Returns the directories, named `NAMESPACE_NAME_UID`, whose Pod is no longer on the node.
 pub(super) fn orphaned_logs(mut directories: Vec<String>, pods: &[Desired]) -> Vec<String> {
     directories.retain(|directory| match directory.split('_').collect::<Vec<_>>()[..] {
         [_, _, uid] => !pods.iter().any(|desired| view::uid(&desired.pod) == uid),

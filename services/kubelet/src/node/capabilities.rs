@@ -6,12 +6,12 @@ use std::time::Duration;
 use trireme_proto::runtime::v1 as pb;
 
 /// The scheduler and the API server allow a Pod to use one of these only on a Node that declares it.
-const DECLARED: [&str; 2] = ["ExtendWebSocketsToKubelet", "RestartAllContainersOnContainerExits"];
+const DECLARED_FEATURES: [&str; 2] = ["ExtendWebSocketsToKubelet", "RestartAllContainersOnContainerExits"];
 const TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Adds them to a status. If the runtime does not respond, its features are left as last reported.
+/// Adds the features to a status. If the runtime does not respond, its features are left as last reported.
 pub(super) async fn declare(status: &mut NodeStatus, cri: &Cri) {
-    status.declared_features = Some(DECLARED.map(str::to_owned).into());
+    status.declared_features = Some(DECLARED_FEATURES.map(str::to_owned).into());
     let Ok(Ok(runtime)) = tokio::time::timeout(TIMEOUT, cri.status()).await else { return };
     status.features = runtime
         .features

@@ -1,4 +1,4 @@
-//! What `--cloud-provider=external` leaves to the cloud controller manager.
+//! Node settings for `--cloud-provider=external`, where the cloud controller manager initializes the Node.
 
 use k8s_openapi::api::core::v1::{NodeAddress, Taint};
 
@@ -20,9 +20,9 @@ pub(super) fn annotation(config: &Config) -> Option<(String, String)> {
     Some(("alpha.kubernetes.io/provided-node-ip".to_owned(), node_ip))
 }
 
-/// Whether the Node's current addresses take precedence over the kubelet's own. They do not if they lack `--node-ip`: the
-/// node has moved, and must be reachable before the provider notices.
-pub(super) fn owns_addresses(config: &Config, current: &[NodeAddress]) -> bool {
+/// Whether the Node's current addresses take precedence over the kubelet's own. They do not if they lack `--node-ip`:
+/// the node has moved, and must be reachable before the provider notices.
+pub(super) fn provider_owns_addresses(config: &Config, current: &[NodeAddress]) -> bool {
     let mut node_ips = config.node_ip.iter().flat_map(|list| list.split(','));
     config.external_cloud_provider
         && !current.is_empty()
@@ -45,13 +45,13 @@ mod tests {
     }
 
     #[test]
-    fn only_an_external_provider_is_waited_for() {
+    fn only_external_provider_adds_taint_and_annotation() {
         let external = config(&["--cloud-provider=external"]);
         assert_eq!(taint(&external).unwrap().key, "node.cloudprovider.kubernetes.io/uninitialized");
         assert_eq!(annotation(&external).unwrap().1, "10.0.0.1");
-        for plain in [config(&[]), config(&["--cloud-provider="])] {
-            assert_eq!((taint(&plain), annotation(&plain)), (None, None));
-            assert!(!owns_addresses(&plain, &addresses(&["10.0.0.1"])));
+        for no_provider in [config(&[]), config(&["--cloud-provider="])] {
+            assert_eq!((taint(&no_provider), annotation(&no_provider)), (None, None));
+            assert!(!provider_owns_addresses(&no_provider, &addresses(&["10.0.0.1"])));
         }
         assert!(Flags::try_parse_from(["x", "--cloud-provider=aws"]).is_err());
     }
@@ -59,8 +59,8 @@ mod tests {
     #[test]
     fn the_providers_addresses_stay_unless_the_node_has_moved() {
         let external = config(&["--cloud-provider=external"]);
-        assert!(owns_addresses(&external, &addresses(&["10.0.0.1", "203.0.113.1"])));
-        assert!(!owns_addresses(&external, &addresses(&["10.0.0.2"])));
-        assert!(!owns_addresses(&external, &[]));
+        assert!(provider_owns_addresses(&external, &addresses(&["10.0.0.1", "203.0.113.1"])));
+        assert!(!provider_owns_addresses(&external, &addresses(&["10.0.0.2"])));
+        assert!(!provider_owns_addresses(&external, &[]));
     }
 }

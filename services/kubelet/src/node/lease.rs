@@ -11,7 +11,7 @@ use trireme_client::context::untraced;
 use trireme_service::Backoff;
 
 /// Renews the Lease four times within its duration, until cancelled. Pods keep running if that fails.
-pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
+pub async fn run(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     let period = Duration::from_secs(seconds.unsigned_abs().into()) / 4;
     let mut ticks = tokio::time::interval(period);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -19,7 +19,7 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
     loop {
         ticks.tick().await;
         let mut backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(7));
-        // A period has time for several attempts.
+        // Retry until the next renewal is due.
         let deadline = tokio::time::Instant::now() + period;
         loop {
             let renewed = untraced(renew(&*nodes, &node, seconds, last.take())).await;
@@ -30,7 +30,7 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
                 }
                 Err(error) => tracing::info!(%error, "failed to renew the node's Lease"),
             }
-            let delay = backoff.wait();
+            let delay = backoff.next_delay();
             if tokio::time::Instant::now() + delay > deadline {
                 break;
             }
@@ -40,7 +40,7 @@ pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
 }
 
 async fn renew(nodes: &dyn Nodes, node: &str, seconds: i32, last: Option<Lease>) -> Result<Lease> {
-    let known = match last {
+    let existing = match last {
         Some(last) => Some(last),
         None => match nodes.lease(node).await {
             Ok(lease) => Some(lease),
@@ -54,11 +54,11 @@ async fn renew(nodes: &dyn Nodes, node: &str, seconds: i32, last: Option<Lease>)
         renew_time: Some(MicroTime(Timestamp::now())),
         ..LeaseSpec::default()
     };
-    match known {
+    match existing {
         Some(mut lease) => {
             lease.spec = Some(spec);
             if lease.metadata.owner_references.as_ref().is_none_or(Vec::is_empty) {
-                lease.metadata.owner_references = owner(nodes, node).await;
+                lease.metadata.owner_references = owner_references(nodes, node).await;
             }
             nodes.update_lease(&lease).await
         }
@@ -66,7 +66,7 @@ async fn renew(nodes: &dyn Nodes, node: &str, seconds: i32, last: Option<Lease>)
             let metadata = ObjectMeta {
                 name: Some(node.to_owned()),
                 namespace: Some("kube-node-lease".into()),
-                owner_references: owner(nodes, node).await,
+                owner_references: owner_references(nodes, node).await,
                 ..ObjectMeta::default()
             };
             nodes.create_lease(&Lease { metadata, spec: Some(spec) }).await
@@ -75,7 +75,7 @@ async fn renew(nodes: &dyn Nodes, node: &str, seconds: i32, last: Option<Lease>)
 }
 
 /// Makes the Node the Lease's owner, so that they are deleted together.
-async fn owner(nodes: &dyn Nodes, node: &str) -> Option<Vec<OwnerReference>> {
+async fn owner_references(nodes: &dyn Nodes, node: &str) -> Option<Vec<OwnerReference>> {
     let object = nodes.get(node).await.ok()?;
     Some(vec![OwnerReference {
         api_version: "v1".into(),
@@ -84,4 +84,12 @@ async fn owner(nodes: &dyn Nodes, node: &str) -> Option<Vec<OwnerReference>> {
         uid: object.metadata.uid?,
         ..OwnerReference::default()
     }])
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `run`")]
+pub async fn keep(nodes: Arc<dyn Nodes>, node: String, seconds: i32) {
+    run(nodes, node, seconds).await
 }

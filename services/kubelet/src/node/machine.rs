@@ -26,15 +26,15 @@ pub fn discover(config: &Config) -> Result<Machine> {
             "ephemeral-storage" => Some(storage),
             _ => None,
         };
-        let amount = amount_of(amount, total, name == "cpu")
+        let amount = parse_amount(amount, total, name == "cpu")
             .ok_or_else(|| Error::Config(format!("reserved {name}: \"{amount}\" is not a quantity")))?;
         *reserved.entry(name.as_str()).or_default() += amount;
     }
-    let left = |name: &str, total: i64| (total - reserved.get(name).copied().unwrap_or_default()).max(0);
+    let unreserved = |name: &str, total: i64| (total - reserved.get(name).copied().unwrap_or_default()).max(0);
     let allocatable = Allocatable {
-        milli_cpu: left("cpu", milli_cpu),
-        memory: left("memory", memory),
-        storage: left("ephemeral-storage", storage),
+        milli_cpu: unreserved("cpu", milli_cpu),
+        memory: unreserved("memory", memory),
+        storage: unreserved("ephemeral-storage", storage),
         pods: config
             .pods_per_core
             .map_or(config.max_pods, |pods| config.max_pods.min(pods.saturating_mul(milli_cpu / 1000))),
@@ -42,8 +42,8 @@ pub fn discover(config: &Config) -> Result<Machine> {
     Ok(Machine { ips: addresses(config)?, milli_cpu, memory, storage, allocatable })
 }
 
-/// A quantity, or a percentage of the whole if there can be one.
-fn amount_of(text: &str, total: Option<i64>, milli: bool) -> Option<i64> {
+/// Parses a quantity, or a percentage of `total` if the resource has one.
+fn parse_amount(text: &str, total: Option<i64>, milli: bool) -> Option<i64> {
     if let Some(percent) = text.strip_suffix('%') {
         let percent: f64 = percent.parse().ok()?;
         return Some((total? as f64 * percent / 100.0) as i64);
@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn a_percentage_needs_a_capacity() {
-        assert_eq!(amount_of("10%", Some(200), false), Some(20));
-        assert_eq!(amount_of("10%", None, true), None);
-        assert_eq!(amount_of("1500m", None, true), Some(1500));
-        assert_eq!(amount_of("1Ki", Some(5), false), Some(1024));
+        assert_eq!(parse_amount("10%", Some(200), false), Some(20));
+        assert_eq!(parse_amount("10%", None, true), None);
+        assert_eq!(parse_amount("1500m", None, true), Some(1500));
+        assert_eq!(parse_amount("1Ki", Some(5), false), Some(1024));
     }
 }

@@ -27,7 +27,7 @@ pub struct Registration {
     pub config: Config,
     /// The machine.
     pub machine: Machine,
-    /// Where the kubelet serves.
+    /// The port of the kubelet's HTTPS server.
     pub port: u16,
     /// The runtime.
     pub cri: Cri,
@@ -56,19 +56,19 @@ impl Registration {
             tracing::info!("the runtime or its network is not ready yet");
         }
         loop {
-            let (condition, last_look) = (self.runtime.borrow_and_update().clone(), *self.last_look.borrow());
-            let known = match untraced(self.known()).await {
-                Ok(known) => known,
+            let (condition, last_relist) = (self.runtime.borrow_and_update().clone(), *self.last_look.borrow());
+            let stored = match untraced(self.stored_status()).await {
+                Ok(stored) => stored,
                 Err(error) => {
                     tracing::info!(%error, "failed to get the Node");
-                    tokio::time::sleep(backoff.wait()).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                     continue;
                 }
             };
             // A deleted Node is registered again.
-            registered &= known.is_some();
-            let known = known.unwrap_or_default();
-            let previous = known.conditions.unwrap_or_default();
+            registered &= stored.is_some();
+            let stored = stored.unwrap_or_default();
+            let previous = stored.conditions.unwrap_or_default();
             let pressure = *self.pressure.borrow_and_update();
             let mut status = status::generate(Inputs {
                 config: &self.config,
@@ -76,14 +76,15 @@ impl Registration {
                 port: self.port,
                 runtime: &condition,
                 identity: self.cri.identity(),
-                last_relist: last_look.or_else(|| registered.then(Instant::now).filter(|_| condition.runtime.is_ok())),
+                last_relist: last_relist
+                    .or_else(|| registered.then(Instant::now).filter(|_| condition.runtime.is_ok())),
                 images: status::images(&self.cri, self.config.status_max_images).await,
                 pressure,
                 previous: &previous,
                 now: Timestamp::now(),
             });
             super::capabilities::declare(&mut status, &self.cri).await;
-            if cloud::owns_addresses(&self.config, &known.addresses.unwrap_or_default()) {
+            if cloud::provider_owns_addresses(&self.config, &stored.addresses.unwrap_or_default()) {
                 status.addresses = None;
             }
             let outcome = if registered {
@@ -103,7 +104,7 @@ impl Registration {
                 Err(error) => {
                     tracing::info!(%error, "failed to update the Node's status");
                     registered &= !error.is_not_found();
-                    tokio::time::sleep(backoff.wait()).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                     continue;
                 }
             }
@@ -118,7 +119,7 @@ impl Registration {
     }
 
     /// The Node's stored status, which includes what other clients have written; none if the Node does not exist.
-    async fn known(&self) -> Result<Option<NodeStatus>> {
+    async fn stored_status(&self) -> Result<Option<NodeStatus>> {
         match self.nodes.get(&self.config.node_name).await {
             Ok(node) => Ok(Some(node.status.unwrap_or_default())),
             Err(error) if error.is_not_found() => Ok(None),
@@ -127,8 +128,8 @@ impl Registration {
     }
 
     /// Records an event for each condition that has changed.
-    fn record_transitions(&self, known: &[NodeCondition], status: &NodeStatus) {
-        for reason in transitions::between(known, status.conditions.as_deref().unwrap_or_default()) {
+    fn record_transitions(&self, previous: &[NodeCondition], status: &NodeStatus) {
+        for reason in transitions::event_reasons(previous, status.conditions.as_deref().unwrap_or_default()) {
             let message = format!("Node {} status is now: {reason}", self.config.node_name);
             self.events.node(false, reason, message);
         }
@@ -138,26 +139,30 @@ impl Registration {
     async fn update(
         &self,
         status: &NodeStatus,
-        known: &[NodeCondition],
+        previous: &[NodeCondition],
         last: Option<&(NodeStatus, Instant)>,
     ) -> Result<bool> {
         if let Some((written, at)) = last
             && at.elapsed() < self.config.status_report_period
             && without_heartbeats(written) == without_heartbeats(status)
-            && status.conditions.iter().flatten().all(|local| known.iter().any(|stored| is_same(local, stored)))
+            && status
+                .conditions
+                .iter()
+                .flatten()
+                .all(|local| previous.iter().any(|stored| eq_ignoring_timestamps(local, stored)))
         {
             return Ok(false);
         }
-        untraced(self.nodes.patch_status(&self.config.node_name, patch(status))).await?;
+        untraced(self.nodes.patch_status(&self.config.node_name, status_patch(status))).await?;
         Ok(true)
     }
 
     async fn register(&self, status: &NodeStatus) -> Result<()> {
         let name = &self.config.node_name;
-        let node = self.object(status);
+        let node = self.build_node(status);
         if !self.config.register_node {
             // It fails, and is retried, until another client has created the Node.
-            return self.nodes.patch_status(name, patch(status)).await.map(drop);
+            return self.nodes.patch_status(name, status_patch(status)).await.map(drop);
         }
         match self.nodes.create(&node).await {
             Ok(_) => {
@@ -168,7 +173,7 @@ impl Registration {
                 let labels =
                     json!({"metadata": {"labels": node.metadata.labels, "annotations": node.metadata.annotations}});
                 self.nodes.patch(name, labels).await?;
-                self.nodes.patch_status(name, patch(status)).await?;
+                self.nodes.patch_status(name, status_patch(status)).await?;
                 tracing::info!(node = name, "the Node is already registered");
                 Ok(())
             }
@@ -176,7 +181,7 @@ impl Registration {
         }
     }
 
-    fn object(&self, status: &NodeStatus) -> Node {
+    fn build_node(&self, status: &NodeStatus) -> Node {
         let config = &self.config;
         let arch = status.node_info.as_ref().map(|info| info.architecture.clone()).unwrap_or_default();
         let mut labels: BTreeMap<String, String> = [
@@ -220,8 +225,8 @@ impl Registration {
 }
 
 /// Whether two conditions differ only in their timestamps.
-fn is_same(local: &NodeCondition, stored: &NodeCondition) -> bool {
-    let fields = |of: &NodeCondition| (of.type_.clone(), of.status.clone(), of.reason.clone(), of.message.clone());
+fn eq_ignoring_timestamps(local: &NodeCondition, stored: &NodeCondition) -> bool {
+    let fields = |c: &NodeCondition| (c.type_.clone(), c.status.clone(), c.reason.clone(), c.message.clone());
     fields(local) == fields(stored)
 }
 
@@ -234,7 +239,7 @@ fn without_heartbeats(status: &NodeStatus) -> NodeStatus {
 }
 
 /// A strategic merge patch: it keeps other clients' conditions, and replaces addresses and images.
-fn patch(status: &NodeStatus) -> Value {
+fn status_patch(status: &NodeStatus) -> Value {
     let mut body = json!(status);
     if let Some(addresses) = body.get_mut("addresses").and_then(Value::as_array_mut) {
         addresses.push(json!({"$patch": "replace"}));

@@ -4,24 +4,24 @@ use k8s_openapi::api::coordination::v1::Lease;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
-const BEFORE: &str = "2026-01-01T00:00:00Z";
-const LONG: Duration = Duration::from_secs(20);
+const OLD_TIMESTAMP: &str = "2026-01-01T00:00:00Z";
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A request of the kubelet.
 #[derive(Debug, PartialEq)]
 enum Request {
     Read,
-    Wrote(Value),
+    Write(Value),
 }
 
 /// An API server that has one node already.
-struct Stored {
+struct FakeNodes {
     conditions: Mutex<Vec<Value>>,
     requests: mpsc::UnboundedSender<Request>,
 }
 
 #[async_trait::async_trait]
-impl Nodes for Stored {
+impl Nodes for FakeNodes {
     async fn get(&self, _: &str) -> Result<Node> {
         let _ = self.requests.send(Request::Read);
         let conditions = self.conditions.lock().clone();
@@ -35,7 +35,7 @@ impl Nodes for Stored {
     }
     async fn patch_status(&self, _: &str, patch: Value) -> Result<Node> {
         self.conditions.lock().clone_from(patch["status"]["conditions"].as_array().unwrap());
-        let _ = self.requests.send(Request::Wrote(patch));
+        let _ = self.requests.send(Request::Write(patch));
         Ok(Node::default())
     }
     async fn lease(&self, _: &str) -> Result<Lease> {
@@ -49,23 +49,23 @@ impl Nodes for Stored {
     }
 }
 
-/// The events.
+/// Records Node events.
 #[derive(Default)]
-struct Recorded(Mutex<Vec<(&'static str, String)>>);
+struct RecordedEvents(Mutex<Vec<(&'static str, String)>>);
 
-impl Events for Recorded {
+impl Events for RecordedEvents {
     fn pod(&self, _: &k8s_openapi::api::core::v1::Pod, _: Option<&str>, _: bool, _: &'static str, _: String) {}
 
     fn node(&self, warning: bool, reason: &'static str, message: String) {
-        assert!(!warning, "upstream's are normal");
+        assert!(!warning, "upstream records these as Normal events");
         self.0.lock().push((reason, message));
     }
 }
 
 /// A kubelet of a healthy machine, and the API server that it sees.
 struct Fixture {
-    stored: Arc<Stored>,
-    recorded: Arc<Recorded>,
+    stored: Arc<FakeNodes>,
+    recorded: Arc<RecordedEvents>,
     requests: mpsc::UnboundedReceiver<Request>,
     _senders: (watch::Sender<Condition>, watch::Sender<Option<Instant>>),
     task: tokio::task::JoinHandle<()>,
@@ -75,18 +75,18 @@ impl Fixture {
     fn new(stored: &[(&str, &str)]) -> Self {
         let flags = ["x", "--hostname-override=n", "--node-status-update-frequency=10ms"];
         let (runtime_tx, runtime) = watch::channel(Condition { runtime: Ok(()), network: Ok(()) });
-        let (relist_tx, last_look) = watch::channel(Some(Instant::now()));
+        let (relist_tx, last_relist) = watch::channel(Some(Instant::now()));
         let (requests, received) = mpsc::unbounded_channel();
         let conditions = stored.iter().map(|(type_, status)| condition(type_, status)).collect();
-        let stored = Arc::new(Stored { conditions: Mutex::new(conditions), requests });
-        let recorded = Arc::new(Recorded::default());
+        let stored = Arc::new(FakeNodes { conditions: Mutex::new(conditions), requests });
+        let recorded = Arc::new(RecordedEvents::default());
         let registration = Registration {
             config: Config::resolve(&crate::Flags::parse_from(flags)).unwrap(),
             machine: Machine::default(),
             port: 1,
-            cri: Cri::absent(),
+            cri: Cri::unavailable(),
             runtime,
-            last_look,
+            last_look: last_relist,
             pressure: watch::channel(Pressure::default()).1,
             nodes: stored.clone(),
             events: recorded.clone(),
@@ -96,13 +96,13 @@ impl Fixture {
     }
 
     async fn next(&mut self) -> Request {
-        tokio::time::timeout(LONG, self.requests.recv()).await.unwrap().unwrap()
+        tokio::time::timeout(TIMEOUT, self.requests.recv()).await.unwrap().unwrap()
     }
 
     /// The conditions that are written next.
-    async fn written(&mut self) -> Vec<Value> {
+    async fn next_write(&mut self) -> Vec<Value> {
         loop {
-            if let Request::Wrote(patch) = self.next().await {
+            if let Request::Write(patch) = self.next().await {
                 return patch["status"]["conditions"].as_array().unwrap().clone();
             }
         }
@@ -127,20 +127,24 @@ impl Drop for Fixture {
 }
 
 fn condition(type_: &str, status: &str) -> Value {
-    json!({"type": type_, "status": status, "lastTransitionTime": BEFORE, "lastHeartbeatTime": BEFORE})
+    json!({"type": type_, "status": status, "lastTransitionTime": OLD_TIMESTAMP, "lastHeartbeatTime": OLD_TIMESTAMP})
 }
 
-fn of<'a>(all: &'a [Value], type_: &str) -> &'a Value {
-    all.iter().find(|condition| condition["type"] == type_).unwrap()
+fn find_condition<'a>(conditions: &'a [Value], type_: &str) -> &'a Value {
+    conditions.iter().find(|condition| condition["type"] == type_).unwrap()
 }
 
 #[tokio::test]
-async fn a_restart_is_no_transition() {
+async fn restart_keeps_transition_times() {
     let mut fixture = Fixture::new(&[("MemoryPressure", "False"), ("Ready", "Unknown")]);
-    let all = fixture.written().await;
-    assert_eq!(of(&all, "MemoryPressure")["lastTransitionTime"], BEFORE, "it did not change");
-    assert_eq!(of(&all, "Ready")["status"], "True");
-    assert_ne!(of(&all, "Ready")["lastTransitionTime"], BEFORE, "it did");
+    let conditions = fixture.next_write().await;
+    assert_eq!(
+        find_condition(&conditions, "MemoryPressure")["lastTransitionTime"],
+        OLD_TIMESTAMP,
+        "the condition did not change"
+    );
+    assert_eq!(find_condition(&conditions, "Ready")["status"], "True");
+    assert_ne!(find_condition(&conditions, "Ready")["lastTransitionTime"], OLD_TIMESTAMP, "the condition changed");
     fixture.assert_no_writes().await;
 }
 
@@ -148,22 +152,29 @@ async fn a_restart_is_no_transition() {
 #[tokio::test]
 async fn conditions_overwritten_by_others_are_corrected() {
     let mut fixture = Fixture::new(&[]);
-    fixture.written().await;
+    fixture.next_write().await;
     fixture.assert_no_writes().await;
-    let given_up = |mut condition: Value| {
+    let mark_unknown = |mut condition: Value| {
         condition["status"] = json!("Unknown");
         condition["reason"] = json!("NodeStatusUnknown");
         condition["message"] = json!("Kubelet stopped posting node status.");
-        condition["lastTransitionTime"] = json!(BEFORE);
+        condition["lastTransitionTime"] = json!(OLD_TIMESTAMP);
         condition
     };
-    for which in ["Ready", "DiskPressure"] {
-        for condition in fixture.stored.conditions.lock().iter_mut().filter(|one| one["type"] == which) {
-            *condition = given_up(condition.clone());
+    for type_ in ["Ready", "DiskPressure"] {
+        for condition in fixture.stored.conditions.lock().iter_mut().filter(|c| c["type"] == type_) {
+            *condition = mark_unknown(condition.clone());
         }
-        let all = fixture.written().await;
-        assert!(of(&all, which)["status"] != "Unknown" && of(&all, which)["lastTransitionTime"] != BEFORE, "{all:?}");
-        assert!(of(&all, which)["reason"].as_str().unwrap().starts_with("Kubelet"), "{all:?}");
+        let conditions = fixture.next_write().await;
+        assert!(
+            find_condition(&conditions, type_)["status"] != "Unknown"
+                && find_condition(&conditions, type_)["lastTransitionTime"] != OLD_TIMESTAMP,
+            "{conditions:?}"
+        );
+        assert!(
+            find_condition(&conditions, type_)["reason"].as_str().unwrap().starts_with("Kubelet"),
+            "{conditions:?}"
+        );
         fixture.assert_no_writes().await;
     }
 }
@@ -171,16 +182,16 @@ async fn conditions_overwritten_by_others_are_corrected() {
 #[tokio::test]
 async fn transitions_are_recorded_as_events() {
     let mut fixture = Fixture::new(&[]);
-    fixture.written().await;
+    fixture.next_write().await;
     fixture.assert_no_writes().await;
     assert_eq!(fixture.recorded.0.lock()[0], ("Starting", "Starting kubelet.".to_owned()));
     let sufficient = ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"];
     assert_eq!(fixture.recorded.0.lock()[1].1, "Node n status is now: NodeHasSufficientMemory");
     assert_eq!(fixture.events()[1..], sufficient);
-    for condition in fixture.stored.conditions.lock().iter_mut().filter(|one| one["type"] == "Ready") {
+    for condition in fixture.stored.conditions.lock().iter_mut().filter(|c| c["type"] == "Ready") {
         condition["status"] = json!("Unknown");
     }
-    fixture.written().await;
+    fixture.next_write().await;
     fixture.assert_no_writes().await;
     assert_eq!(fixture.events(), ["NodeReady"]);
 }

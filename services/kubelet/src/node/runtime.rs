@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trireme_proto::runtime::v1 as pb;
 
-const HEALTHY_PERIOD: Duration = Duration::from_secs(5);
-const UNHEALTHY_PERIOD: Duration = Duration::from_millis(200);
+const HEALTHY_POLL_INTERVAL: Duration = Duration::from_secs(5);
+const UNHEALTHY_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The health that the runtime reports.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,17 +26,17 @@ impl Default for Condition {
 }
 
 /// Polls the runtime and publishes changes, until cancelled.
-pub async fn ask(
+pub async fn poll_status(
     cri: Cri,
     health: watch::Sender<Condition>,
     network: watch::Sender<Network>,
-    supported: watch::Sender<Features>,
+    features_tx: watch::Sender<Features>,
 ) {
     loop {
         let condition = match cri.status().await {
             Ok(response) => {
-                publish(&supported, features(&response));
-                read(&response.status.unwrap_or_default())
+                publish(&features_tx, features(&response));
+                parse_condition(&response.status.unwrap_or_default())
             }
             Err(error) => {
                 let down = format!("container runtime is down: {error}");
@@ -46,36 +46,41 @@ pub async fn ask(
         let is_healthy = condition.runtime.is_ok() && condition.network.is_ok();
         publish(&network, condition.network.clone());
         publish(&health, condition);
-        tokio::time::sleep(if is_healthy { HEALTHY_PERIOD } else { UNHEALTHY_PERIOD }).await;
+        tokio::time::sleep(if is_healthy { HEALTHY_POLL_INTERVAL } else { UNHEALTHY_POLL_INTERVAL }).await;
     }
 }
 
 /// The features in a runtime's status.
 pub fn features(response: &pb::StatusResponse) -> Features {
-    let is_below =
+    let has_recursive_read_only =
         |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|features| features.recursive_read_only_mounts);
     let has_userns = |handler: &&pb::RuntimeHandler| handler.features.is_some_and(|features| features.user_namespaces);
     Features {
-        user_namespaces: response.runtime_handlers.iter().filter(has_userns).map(|one| one.name.clone()).collect(),
+        user_namespaces: response
+            .runtime_handlers
+            .iter()
+            .filter(has_userns)
+            .map(|handler| handler.name.clone())
+            .collect(),
         groups_policy: response.features.is_some_and(|features| features.supplemental_groups_policy),
         read_only_below: response
             .runtime_handlers
             .iter()
-            .filter(is_below)
+            .filter(has_recursive_read_only)
             .map(|handler| handler.name.clone())
             .collect(),
     }
 }
 
 fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|known| {
-        let has_changed = *known != value;
-        *known = value;
+    sender.send_if_modified(|current| {
+        let has_changed = *current != value;
+        *current = value;
         has_changed
     });
 }
 
-fn read(status: &pb::RuntimeStatus) -> Condition {
+fn parse_condition(status: &pb::RuntimeStatus) -> Condition {
     let find = |name: &str| match status.conditions.iter().find(|condition| condition.r#type == name) {
         Some(condition) if condition.status => Ok(()),
         Some(condition) => Err(format!("{name}=false reason:{} message:{}", condition.reason, condition.message)),
@@ -85,4 +90,17 @@ fn read(status: &pb::RuntimeStatus) -> Condition {
         runtime: find("RuntimeReady").map_err(|reason| format!("container runtime not ready: {reason}")),
         network: find("NetworkReady").map_err(|reason| format!("container runtime network not ready: {reason}")),
     }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `poll_status`")]
+pub async fn ask(
+    cri: Cri,
+    health: watch::Sender<Condition>,
+    network: watch::Sender<Network>,
+    features_tx: watch::Sender<Features>,
+) {
+    poll_status(cri, health, network, features_tx).await
 }

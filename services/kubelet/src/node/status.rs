@@ -73,14 +73,18 @@ pub(super) fn generate(inputs: Inputs<'_>) -> NodeStatus {
     }
 }
 
-fn resources(of: &Allocatable) -> BTreeMap<String, Quantity> {
-    let cpu = if of.milli_cpu % 1000 == 0 { (of.milli_cpu / 1000).to_string() } else { format!("{}m", of.milli_cpu) };
+fn resources(amounts: &Allocatable) -> BTreeMap<String, Quantity> {
+    let cpu = if amounts.milli_cpu % 1000 == 0 {
+        (amounts.milli_cpu / 1000).to_string()
+    } else {
+        format!("{}m", amounts.milli_cpu)
+    };
     let kib = |bytes: i64| if bytes % 1024 == 0 { format!("{}Ki", bytes / 1024) } else { bytes.to_string() };
     [
         ("cpu", cpu),
-        ("memory", kib(of.memory)),
-        ("ephemeral-storage", kib(of.storage)),
-        ("pods", of.pods.to_string()),
+        ("memory", kib(amounts.memory)),
+        ("ephemeral-storage", kib(amounts.storage)),
+        ("pods", amounts.pods.to_string()),
         ("hugepages-1Gi", "0".into()),
         ("hugepages-2Mi", "0".into()),
     ]
@@ -133,7 +137,7 @@ fn ready(inputs: &Inputs<'_>) -> NodeCondition {
     }
     match problems.as_slice() {
         [] => condition(inputs, "Ready", true, "KubeletReady", "kubelet is posting ready status"),
-        [one] => condition(inputs, "Ready", false, "KubeletNotReady", one),
+        [problem] => condition(inputs, "Ready", false, "KubeletNotReady", problem),
         many => condition(inputs, "Ready", false, "KubeletNotReady", &format!("[{}]", many.join(", "))),
     }
 }
@@ -141,13 +145,13 @@ fn ready(inputs: &Inputs<'_>) -> NodeCondition {
 fn condition(inputs: &Inputs<'_>, type_: &str, status: bool, reason: &str, message: &str) -> NodeCondition {
     let status = if status { "True" } else { "False" };
     let now = Time(Timestamp::from_second(inputs.now.as_second()).unwrap_or(inputs.now));
-    let before = inputs.previous.iter().find(|condition| condition.type_ == type_ && condition.status == status);
+    let previous = inputs.previous.iter().find(|condition| condition.type_ == type_ && condition.status == status);
     NodeCondition {
         type_: type_.into(),
         status: status.into(),
         reason: Some(reason.into()),
         message: Some(message.into()),
         last_heartbeat_time: Some(now.clone()),
-        last_transition_time: before.and_then(|condition| condition.last_transition_time.clone()).or(Some(now)),
+        last_transition_time: previous.and_then(|condition| condition.last_transition_time.clone()).or(Some(now)),
     }
 }

@@ -4,17 +4,17 @@ use k8s_openapi::api::core::v1::NodeCondition;
 
 /// The reasons of the events for a change from the stored conditions to the new ones. A condition that appears for the
 /// first time counts as changed, except for Ready.
-pub(super) fn between(known: &[NodeCondition], now: &[NodeCondition]) -> Vec<&'static str> {
-    let before = |type_: &str| known.iter().find(|one| one.type_ == type_).map(|one| one.status.as_str());
-    now.iter()
-        .filter(|one| before(&one.type_) != Some(one.status.as_str()))
-        .filter(|one| one.type_ != "Ready" || before("Ready").is_some())
-        .filter_map(|one| reason(&one.type_, one.status == "True"))
+pub(super) fn event_reasons(old: &[NodeCondition], new: &[NodeCondition]) -> Vec<&'static str> {
+    let old_status = |type_: &str| old.iter().find(|c| c.type_ == type_).map(|c| c.status.as_str());
+    new.iter()
+        .filter(|c| old_status(&c.type_) != Some(c.status.as_str()))
+        .filter(|c| c.type_ != "Ready" || old_status("Ready").is_some())
+        .filter_map(|c| reason(&c.type_, c.status == "True"))
         .collect()
 }
 
-fn reason(type_: &str, is: bool) -> Option<&'static str> {
-    Some(match (type_, is) {
+fn reason(type_: &str, is_true: bool) -> Option<&'static str> {
+    Some(match (type_, is_true) {
         ("Ready", true) => "NodeReady",
         ("Ready", false) => "NodeNotReady",
         ("MemoryPressure", true) => "NodeHasInsufficientMemory",
@@ -31,13 +31,13 @@ fn reason(type_: &str, is: bool) -> Option<&'static str> {
 mod tests {
     use super::*;
 
-    fn conditions(all: &[(&str, &str)]) -> Vec<NodeCondition> {
-        let one = |(type_, status): &(&str, &str)| NodeCondition {
+    fn conditions(pairs: &[(&str, &str)]) -> Vec<NodeCondition> {
+        let condition = |(type_, status): &(&str, &str)| NodeCondition {
             type_: (*type_).into(),
             status: (*status).into(),
             ..NodeCondition::default()
         };
-        all.iter().map(one).collect()
+        pairs.iter().map(condition).collect()
     }
 
     #[test]
@@ -49,12 +49,15 @@ mod tests {
             ("Ready", "True"),
         ]);
         let sufficient = ["NodeHasSufficientMemory", "NodeHasNoDiskPressure", "NodeHasSufficientPID"];
-        assert_eq!(between(&[], &healthy), sufficient, "a new node: Ready has no event");
-        assert!(between(&healthy, &healthy).is_empty());
+        assert_eq!(event_reasons(&[], &healthy), sufficient, "a new node: Ready has no event");
+        assert!(event_reasons(&healthy, &healthy).is_empty());
         let full = conditions(&[("DiskPressure", "True"), ("Ready", "False")]);
-        assert_eq!(between(&healthy, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
+        assert_eq!(event_reasons(&healthy, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
         let unknown = conditions(&[("DiskPressure", "Unknown"), ("Ready", "Unknown")]);
-        assert_eq!(between(&unknown, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
-        assert_eq!(between(&unknown, &healthy)[1..], ["NodeHasNoDiskPressure", "NodeHasSufficientPID", "NodeReady"]);
+        assert_eq!(event_reasons(&unknown, &full), ["NodeHasDiskPressure", "NodeNotReady"]);
+        assert_eq!(
+            event_reasons(&unknown, &healthy)[1..],
+            ["NodeHasNoDiskPressure", "NodeHasSufficientPID", "NodeReady"]
+        );
     }
 }

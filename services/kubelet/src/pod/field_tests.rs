@@ -16,7 +16,7 @@ use trireme_kinds::{Context, Registry};
 use Handling::{Changes, ControlPlane, Dropped, NeedsSelinux, ReadIn, WindowsOnly};
 
 enum Handling {
-    /// This value, as JSON, changes what the runtime is sent or gets the Pod rejected.
+    /// This value, as JSON, changes the CRI request or gets the Pod rejected.
     Changes(&'static str),
     /// The code in this directory reads it. It acts over time or on the node's disk, and is tested there.
     ReadIn(&'static str),
@@ -213,7 +213,7 @@ async fn effect(pod: &Value) -> crate::Result<String> {
         apparmor: true,
         groups_policy: true,
     };
-    let rejections = (admission::verdict(&pod, &[], node), sandbox::unsupported_claim(&pod));
+    let rejections = (admission::check_pod(&pod, &[], node), sandbox::unsupported_claim(&pod));
 
     let resolver =
         dns::Resolver { cluster_dns: vec!["10.0.0.10".into()], cluster_domain: "local".into(), resolv_conf: "".into() };
@@ -221,7 +221,7 @@ async fn effect(pod: &Value) -> crate::Result<String> {
     let settings = sandbox::NodeSettings {
         log_directory: "/logs".into(),
         cgroup_parent: String::new(),
-        dns: resolver.of_pod(&pod)?,
+        dns: resolver.pod_config(&pod)?,
         hostname,
         domain,
         user_namespace: None,
@@ -232,8 +232,8 @@ async fn effect(pod: &Value) -> crate::Result<String> {
     let parts = container::Parts {
         restart_count: 0,
         image_ref: "sha256:0",
-        image_user: &security::ImageUser::of(None),
-        env: &env::make(&pod, container, &downward::Surroundings::default(), &Standalone, &[]).await?,
+        image_user: &security::ImageUser::from_image(None),
+        env: &env::make(&pod, container, &downward::DownwardValues::default(), &Standalone, &[]).await?,
         mounts: Vec::new(),
         root_dir: dir.path(),
         pod_dir: dir.path(),
@@ -278,7 +278,7 @@ async fn check<T: for<'de> Deserialize<'de>>(pointer: &str, table: Fields) {
     }});
     let baseline = effect(&base).await.unwrap();
     assert_eq!(effect(&base).await.unwrap(), baseline, "the effect must depend on the Pod only");
-    let with = |field: &str, value: &str| {
+    let pod_with = |field: &str, value: &str| {
         let mut pod = base.clone();
         pod.pointer_mut(pointer).unwrap()[field] = serde_json::from_str(value).unwrap();
         pod
@@ -290,13 +290,13 @@ async fn check<T: for<'de> Deserialize<'de>>(pointer: &str, table: Fields) {
     assert_eq!(fields, table.keys().copied().collect::<Vec<_>>(), "the fields of {pointer}");
     for (field, handling) in table {
         let is_handled = match handling {
-            Changes(value) => effect(&with(field, value)).await.ok().as_ref() != Some(&baseline),
+            Changes(value) => effect(&pod_with(field, value)).await.ok().as_ref() != Some(&baseline),
             ReadIn(dir) => {
                 let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("src").join(dir);
                 code_in(&dir).contains(&format!(".{}", field.to_lowercase()))
             }
             Dropped(value) => {
-                let mut pod = with(field, value);
+                let mut pod = pod_with(field, value);
                 let pods = Registry::builtin().by_kind("", "v1", "Pod").unwrap();
                 pods.prepare_create(&mut pod, &Context::internal(Timestamp::now()));
                 pod.pointer(&format!("{pointer}/{field}")).is_none()

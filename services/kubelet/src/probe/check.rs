@@ -23,9 +23,9 @@ pub enum Failure {
 pub enum Check {
     /// Run a command in the container.
     Exec(Vec<String>),
-    /// GET.
+    /// Send an HTTP GET request.
     Http(Target),
-    /// Connect.
+    /// Open a TCP connection.
     Tcp(String, u16),
     /// grpc.health.v1.Health/Check.
     Grpc(String, u16, String),
@@ -33,17 +33,17 @@ pub enum Check {
 
 impl Check {
     /// Reads a probe's handler; `ip` is the Pod's.
-    pub fn of(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
+    pub fn from_probe(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
         let errored = |error: Error| Failure::Errored(error.to_string());
         if let Some(exec) = &probe.exec {
             let literal = |name: &str| {
-                let mut all = container.env.iter().flatten().filter(|variable| variable.name == name);
-                all.next_back().and_then(|variable| variable.value.clone())
+                let mut matching = container.env.iter().flatten().filter(|variable| variable.name == name);
+                matching.next_back().and_then(|variable| variable.value.clone())
             };
-            return Ok(Self::Exec(exec.command.iter().flatten().map(|word| expand(word, literal)).collect()));
+            return Ok(Self::Exec(exec.command.iter().flatten().map(|arg| expand(arg, literal)).collect()));
         }
         if let Some(get) = &probe.http_get {
-            return Target::of(get, container, ip).map(Self::Http).map_err(errored);
+            return Target::from_action(get, container, ip).map(Self::Http).map_err(errored);
         }
         if let Some(tcp) = &probe.tcp_socket {
             let host = tcp.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip).to_owned();
@@ -94,8 +94,11 @@ async fn exec(cri: &Cri, id: &str, command: &[String], timeout: Duration) -> Res
             Err(Failure::Failed(output.chars().take(10 << 10).collect()))
         }
         Err(Error::Cri { status, .. }) if status.code() == tonic::Code::DeadlineExceeded => {
-            let words = command.join(" ");
-            Err(Failure::Failed(format!("command timed out: \"{words}\" timed out after {}s", timeout.as_secs())))
+            let command_line = command.join(" ");
+            Err(Failure::Failed(format!(
+                "command timed out: \"{command_line}\" timed out after {}s",
+                timeout.as_secs()
+            )))
         }
         Err(error) => Err(Failure::Errored(error.to_string())),
     }
@@ -105,7 +108,7 @@ async fn tcp(host: &str, port: u16, timeout: Duration) -> Result<(), Failure> {
     connect(host, port, timeout).await.map(|_| ()).map_err(Failure::Failed)
 }
 
-/// Connects, and words errors as Go's dialer does, since users know those messages.
+/// Connects, and formats errors like Go's dialer, since users know those messages.
 pub(super) async fn connect(host: &str, port: u16, timeout: Duration) -> Result<TcpStream, String> {
     let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
     match tokio::time::timeout(timeout, TcpStream::connect((host, port))).await {
@@ -148,10 +151,20 @@ async fn grpc(host: &str, port: u16, service: &str, timeout: Duration) -> Result
             other => Err(Failure::Failed(format!("service unhealthy (responded with \"{}\")", other.as_str_name()))),
         }
     };
-    let late = || {
+    let timed_out = || {
         Failure::Failed(format!(
             "timeout: failed to connect service \"{address}\" within {timeout:?}: context deadline exceeded"
         ))
     };
-    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| Err(late()))
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| Err(timed_out()))
+}
+
+// === Deprecated aliases ===
+
+impl Check {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_probe`")]
+    pub fn of(probe: &Probe, container: &Container, ip: &str) -> Result<Self, Failure> {
+        Self::from_probe(probe, container, ip)
+    }
 }

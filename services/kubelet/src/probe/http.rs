@@ -1,4 +1,4 @@
-//! GET, for probes and lifecycle hooks.
+//! HTTP GET requests for probes and lifecycle hooks.
 
 use super::check::{Failure, connect, port};
 use super::tls;
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Container, HTTPGetAction};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-const MAX_BODY: usize = 10 << 10;
+const MAX_BODY_BYTES: usize = 10 << 10;
 const MAX_REDIRECTS: usize = 10;
 const PROBE_AGENT: &str = "kube-probe/1.37";
 const HOOK_AGENT: &str = "kube-lifecycle/1.37";
@@ -29,8 +29,8 @@ struct Response {
 }
 
 impl Target {
-    /// Reads an httpGet; `ip` is the Pod's.
-    pub fn of(get: &HTTPGetAction, container: &Container, ip: &str) -> Result<Self> {
+    /// Builds the target of an `httpGet` action; `ip` is the Pod's.
+    pub fn from_action(get: &HTTPGetAction, container: &Container, ip: &str) -> Result<Self> {
         let scheme = get.scheme.as_deref().unwrap_or("HTTP").to_lowercase();
         let host = get.host.as_deref().filter(|host| !host.is_empty()).unwrap_or(ip);
         let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
@@ -51,13 +51,16 @@ pub async fn probe(target: &Target, timeout: Duration) -> Result<(), Failure> {
 
 /// Like [`probe`], with a warning if the last response is a redirect.
 pub(super) async fn probe_with_warning(target: &Target, timeout: Duration) -> Result<Option<String>, Failure> {
-    let late = || {
+    let timed_out = || {
         Failure::Failed(format!(
             "Get \"{}\": context deadline exceeded (Client.Timeout exceeded while awaiting headers)",
             target.url
         ))
     };
-    match tokio::time::timeout(timeout, follow(target, PROBE_AGENT, timeout)).await.map_err(|_| late())? {
+    match tokio::time::timeout(timeout, get_with_redirects(target, PROBE_AGENT, timeout))
+        .await
+        .map_err(|_| timed_out())?
+    {
         Ok(Response { status: 200..=299, .. }) => Ok(None),
         Ok(Response { status: 300..=399, body, .. }) => {
             Ok(Some(format!("Probe terminated redirects, Response body: {}", String::from_utf8_lossy(&body))))
@@ -71,29 +74,29 @@ pub(super) async fn probe_with_warning(target: &Target, timeout: Duration) -> Re
 ///
 /// As upstream, an HTTPS hook whose server speaks plain HTTP is repeated without TLS and without its credentials.
 pub async fn get(target: &Target, timeout: Duration) -> Result<(), String> {
-    let Err(error) = follow(target, HOOK_AGENT, timeout).await else { return Ok(()) };
-    let mut plain = target.clone();
-    if !error.ends_with(tls::PLAIN_HTTP) || plain.url.set_scheme("http").is_err() {
+    let Err(error) = get_with_redirects(target, HOOK_AGENT, timeout).await else { return Ok(()) };
+    let mut fallback = target.clone();
+    if !error.ends_with(tls::PLAIN_HTTP) || fallback.url.set_scheme("http").is_err() {
         return Err(error);
     }
-    let _ = plain.url.set_port(target.url.port_or_known_default());
-    plain.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("authorization"));
-    follow(&plain, HOOK_AGENT, timeout).await.map(drop).map_err(|_| error)
+    let _ = fallback.url.set_port(target.url.port_or_known_default());
+    fallback.headers.retain(|(name, _)| !name.eq_ignore_ascii_case("authorization"));
+    get_with_redirects(&fallback, HOOK_AGENT, timeout).await.map(drop).map_err(|_| error)
 }
 
 /// The response after redirects on the same host.
-async fn follow(target: &Target, agent: &str, timeout: Duration) -> Result<Response, String> {
+async fn get_with_redirects(target: &Target, agent: &str, timeout: Duration) -> Result<Response, String> {
     let mut headers = target.headers.clone();
     for (name, default) in [("User-Agent", agent), ("Accept", "*/*")] {
-        if !headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name)) {
+        if !headers.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(name)) {
             headers.push((name.to_owned(), default.to_owned()));
         }
         // An empty value removes the default.
-        headers.retain(|(given, value)| !(given.eq_ignore_ascii_case(name) && value.is_empty()));
+        headers.retain(|(existing, value)| !(existing.eq_ignore_ascii_case(name) && value.is_empty()));
     }
     let mut url = target.url.clone();
     for _ in 0..MAX_REDIRECTS {
-        let response = once(&url, &headers, timeout).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
+        let response = get_once(&url, &headers, timeout).await.map_err(|error| format!("Get \"{url}\": {error}"))?;
         match (response.status, response.location.as_ref().and_then(|location| url.join(location).ok())) {
             (301 | 302 | 303 | 307 | 308, Some(next)) if next.host_str() == target.url.host_str() => url = next,
             _ => return Ok(response),
@@ -102,7 +105,7 @@ async fn follow(target: &Target, agent: &str, timeout: Duration) -> Result<Respo
     Err(format!("Get \"{url}\": stopped after {MAX_REDIRECTS} redirects"))
 }
 
-async fn once(url: &url::Url, headers: &[(String, String)], timeout: Duration) -> Result<Response, String> {
+async fn get_once(url: &url::Url, headers: &[(String, String)], timeout: Duration) -> Result<Response, String> {
     let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_or_known_default().unwrap_or(80);
     let stream = connect(host, port, timeout).await?;
@@ -119,8 +122,8 @@ where
     let (mut sender, connection) = http1::handshake(io).await.map_err(|error| error.to_string())?;
     let connection = tokio::spawn(connection);
     let mut request = http::Request::get(&url[url::Position::BeforePath..]);
-    let named = |name: &str| headers.iter().any(|(known, _)| known.eq_ignore_ascii_case(name));
-    if !named("host") {
+    let has_header = |name: &str| headers.iter().any(|(existing, _)| existing.eq_ignore_ascii_case(name));
+    if !has_header("host") {
         request = request.header("Host", &url[url::Position::BeforeHost..url::Position::AfterPort]);
     }
     for (name, value) in headers {
@@ -132,9 +135,19 @@ where
     let status = response.status().as_u16();
     let location = response.headers().get("location").and_then(|value| value.to_str().ok()).map(str::to_owned);
     // Read a few KiB of the body, so that the container does not see a short response cut off.
-    let body = Limited::new(response.into_body(), MAX_BODY).collect().await.map(|body| body.to_bytes());
+    let body = Limited::new(response.into_body(), MAX_BODY_BYTES).collect().await.map(|body| body.to_bytes());
     connection.abort();
     Ok(Response { status, location, body: body.unwrap_or_default() })
+}
+
+// === Deprecated aliases ===
+
+impl Target {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_action`")]
+    pub fn of(get: &HTTPGetAction, container: &Container, ip: &str) -> Result<Self> {
+        Self::from_action(get, container, ip)
+    }
 }
 
 #[cfg(test)]
@@ -174,21 +187,21 @@ mod tests {
 
     #[tokio::test]
     async fn codes_and_redirects() {
-        let second = Duration::from_secs(5);
+        let timeout = Duration::from_secs(5);
         let ok = serve(&[
             "HTTP/1.1 302 Found\r\nLocation: /y\r\nContent-Length: 0\r\n\r\n",
             "HTTP/1.1 204 No Content\r\n\r\n",
         ])
         .await;
-        probe(&target(ok), second).await.unwrap();
+        probe(&target(ok), timeout).await.unwrap();
         let other_host =
             serve(&["HTTP/1.1 302 Found\r\nLocation: http://0.0.0.0/\r\nContent-Length: 5\r\n\r\nFound"]).await;
-        let warning = probe_with_warning(&target(other_host), second).await.unwrap();
+        let warning = probe_with_warning(&target(other_host), timeout).await.unwrap();
         assert_eq!(warning.as_deref(), Some("Probe terminated redirects, Response body: Found"));
         let bad = serve(&["HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n"]).await;
-        let failure = probe(&target(bad), second).await.unwrap_err();
+        let failure = probe(&target(bad), timeout).await.unwrap_err();
         assert_eq!(failure, Failure::Failed("HTTP probe failed with statuscode: 503".into()));
-        let failure = probe(&target(bad), second).await.unwrap_err();
+        let failure = probe(&target(bad), timeout).await.unwrap_err();
         let text = format!("Get \"http://127.0.0.1:{bad}/x\": dial tcp 127.0.0.1:{bad}: connect: connection refused");
         assert_eq!(failure, Failure::Failed(text));
     }

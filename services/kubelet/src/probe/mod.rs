@@ -67,22 +67,22 @@ pub(crate) type Observer = Arc<dyn Fn(Observation) + Send + Sync>;
 /// The latest results of a Pod's probes. A probe without a result has no entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Results {
-    known: HashMap<(String, Kind), bool>,
+    entries: HashMap<(String, Kind), bool>,
 }
 
 impl Results {
     /// Stores a result, and returns whether it changed.
     pub fn set(&mut self, outcome: Outcome) -> bool {
-        self.known.insert((outcome.container_id, outcome.kind), outcome.success) != Some(outcome.success)
+        self.entries.insert((outcome.container_id, outcome.kind), outcome.success) != Some(outcome.success)
     }
 
-    /// Forgets containers that are gone.
+    /// Drops the results of containers that no longer exist.
     pub fn retain(&mut self, alive: impl Fn(&str) -> bool) {
-        self.known.retain(|(id, _), _| alive(id));
+        self.entries.retain(|(id, _), _| alive(id));
     }
 
     fn get(&self, id: &str, kind: Kind) -> Option<bool> {
-        self.known.get(&(id.to_owned(), kind)).copied()
+        self.entries.get(&(id.to_owned(), kind)).copied()
     }
 
     /// The result of the startup probe.

@@ -1,4 +1,4 @@
-//! TLS for probes and hooks, which check that a container responds and not who it is.
+//! TLS for probes and hooks, which check that a container responds but do not verify its identity.
 //!
 //! The handshake's signature is not verified either. It would prove only that the server has the key of a certificate
 //! that is not trusted, and verifying it fails for certificates that servers really use: X.509 v1, P-521, short RSA.
@@ -11,7 +11,7 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use tokio_rustls::rustls::{DigitallySignedStruct, Error, InvalidMessage, SignatureScheme};
 
-/// The error when the server does not speak TLS, in the words of Go's client.
+/// The error when the server does not speak TLS, as Go's client reports it.
 pub(super) const PLAIN_HTTP: &str = "http: server gave HTTP response to HTTPS client";
 
 pub(super) async fn handshake(host: &str, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {

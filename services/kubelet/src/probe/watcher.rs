@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// How often a check that cannot be run is attempted in one period.
-const ATTEMPTS: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// Called when a result changed.
 pub type Report = Arc<dyn Fn(Outcome) + Send + Sync>;
@@ -27,7 +27,7 @@ pub struct Watchers {
 }
 
 impl Watchers {
-    pub(crate) fn observed_by(observer: Observer) -> Self {
+    pub(crate) fn with_observer(observer: Observer) -> Self {
         Self { tasks: HashMap::new(), observer: Some(observer) }
     }
 
@@ -42,33 +42,33 @@ impl Watchers {
         events: &Arc<dyn Events>,
         report: &Report,
     ) {
-        let mut wanted = HashMap::new();
-        for (container, run) in running(pod, state) {
+        let mut desired = HashMap::new();
+        for (container, run) in running_containers(pod, state) {
             let started = container.startup_probe.is_none() || results.startup(&run.id) == Some(true);
-            let mut want = |kind, probe: &Option<Probe>| {
+            let mut add = |kind, probe: &Option<Probe>| {
                 if let Some(probe) = probe {
-                    wanted.insert((run.id.clone(), kind), (container.clone(), probe.clone(), run.started_at));
+                    desired.insert((run.id.clone(), kind), (container.clone(), probe.clone(), run.started_at));
                 }
             };
             if !started && !stopping {
-                want(Kind::Startup, &container.startup_probe);
+                add(Kind::Startup, &container.startup_probe);
             }
             if started {
-                want(Kind::Readiness, &container.readiness_probe);
+                add(Kind::Readiness, &container.readiness_probe);
                 if !stopping {
-                    want(Kind::Liveness, &container.liveness_probe);
+                    add(Kind::Liveness, &container.liveness_probe);
                 }
             }
         }
         self.tasks.retain(|key, task| {
-            let keep = wanted.contains_key(key);
+            let keep = desired.contains_key(key);
             if !keep {
                 task.abort();
             }
             keep
         });
         let ip = state.ips().first().cloned().unwrap_or_else(|| "127.0.0.1".into());
-        for (key, (container, probe, started_at)) in wanted {
+        for (key, (container, probe, started_at)) in desired {
             self.tasks.entry(key.clone()).or_insert_with(|| {
                 let (container_id, kind) = key;
                 let prober = ContainerProbe {
@@ -108,7 +108,7 @@ impl std::fmt::Debug for Watchers {
     }
 }
 
-fn running<'a>(pod: &Pod, state: &'a PodState) -> Vec<(Container, &'a crate::cri::state::ContainerState)> {
+fn running_containers<'a>(pod: &Pod, state: &'a PodState) -> Vec<(Container, &'a crate::cri::state::ContainerState)> {
     let sidecars = view::init_containers(pod).iter().filter(|container| view::is_sidecar(container));
     sidecars
         .chain(&view::spec(pod).containers)
@@ -138,7 +138,7 @@ struct ContainerProbe {
 #[async_trait]
 impl Prober for ContainerProbe {
     async fn attempt(&self, timeout: Duration) -> Result<Option<String>, Failure> {
-        match Check::of(&self.probe, &self.container, &self.ip)? {
+        match Check::from_probe(&self.probe, &self.container, &self.ip)? {
             Check::Http(target) => super::http::probe_with_warning(&target, timeout).await,
             check => check.run(&self.cri, &self.container_id, timeout).await.map(|()| None),
         }
@@ -158,14 +158,14 @@ struct Watcher {
     observer: Option<Observer>,
 }
 
-/// Counts equal results in a row.
+/// Counts consecutive equal results.
 #[derive(Default)]
-struct Run {
+struct Streak {
     last: Option<bool>,
     length: i32,
 }
 
-impl Run {
+impl Streak {
     fn count(&mut self, success: bool) -> i32 {
         if self.last == Some(success) {
             self.length = self.length.saturating_add(1);
@@ -184,17 +184,17 @@ impl Watcher {
         tokio::time::sleep(self.initial_delay()).await;
         let mut ticks = tokio::time::interval(seconds(self.probe.period_seconds, 10));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut run = Run::default();
+        let mut streak = Streak::default();
         loop {
             ticks.tick().await;
-            if self.run_period(&mut run, seconds(self.probe.timeout_seconds, 1)).await {
+            if self.run_period(&mut streak, seconds(self.probe.timeout_seconds, 1)).await {
                 return;
             }
         }
     }
 
     /// Runs the probe and reports a changed result. Returns whether the task is finished.
-    async fn run_period(&self, run: &mut Run, timeout: Duration) -> bool {
+    async fn run_period(&self, streak: &mut Streak, timeout: Duration) -> bool {
         let started = Instant::now();
         let success = self.attempt(timeout).await;
         if let Some(observe) = &self.observer {
@@ -204,7 +204,7 @@ impl Watcher {
         // As upstream, an attempt that could not be run does not count, so a runtime outage kills no container.
         let Some(success) = success else { return false };
         let threshold = if success { self.probe.success_threshold } else { self.probe.failure_threshold.or(Some(3)) };
-        if run.count(success) < threshold.unwrap_or(1).max(1) {
+        if streak.count(success) < threshold.unwrap_or(1).max(1) {
             return false;
         }
         let outcome = Outcome { container_id: self.container_id.clone(), kind: self.kind, success };
@@ -226,8 +226,8 @@ impl Watcher {
 
     /// Whether the check succeeded, or `None` if it could not be run.
     async fn attempt(&self, timeout: Duration) -> Option<bool> {
-        let mut last = None;
-        for _ in 0..ATTEMPTS {
+        let mut last_error = None;
+        for _ in 0..MAX_ATTEMPTS {
             match self.prober.attempt(timeout).await {
                 Ok(warning) => {
                     if let Some(warning) = warning {
@@ -240,10 +240,10 @@ impl Watcher {
                     self.record_failure(format!("{} probe failed: {output}", self.kind.title()));
                     return Some(false);
                 }
-                Err(Failure::Errored(error)) => last = Some(error),
+                Err(Failure::Errored(error)) => last_error = Some(error),
             }
         }
-        if let Some(error) = last {
+        if let Some(error) = last_error {
             self.record_failure(format!("{} probe errored and resulted in unknown state: {error}", self.kind.title()));
         }
         None

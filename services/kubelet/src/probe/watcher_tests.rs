@@ -7,7 +7,7 @@ struct Script(Arc<Mutex<std::vec::IntoIter<Result<(), Failure>>>>);
 #[async_trait]
 impl Prober for Script {
     async fn attempt(&self, _: Duration) -> Result<Option<String>, Failure> {
-        self.0.lock().unwrap().next().expect("the script goes on").map(|()| None)
+        self.0.lock().unwrap().next().expect("the script has no more results").map(|()| None)
     }
 }
 
@@ -24,7 +24,7 @@ impl Events for RecordedEvents {
 }
 
 /// The reported results and events for a script of attempts: `+` is a success, `-` a failure and `?` an error.
-async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>, Vec<String>) {
+async fn run_script(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>, Vec<String>) {
     let results: Vec<_> = script
         .chars()
         .map(|result| match result {
@@ -49,9 +49,9 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
         report: Arc::new(move |outcome: Outcome| sink.lock().unwrap().push(outcome.success)),
         observer: None,
     };
-    let mut run = Run::default();
+    let mut streak = Streak::default();
     while !script.lock().unwrap().as_slice().is_empty() {
-        if watcher.run_period(&mut run, Duration::from_secs(1)).await {
+        if watcher.run_period(&mut streak, Duration::from_secs(1)).await {
             break;
         }
     }
@@ -64,7 +64,7 @@ async fn watched(kind: Kind, failure_threshold: i32, script: &str) -> (Vec<bool>
 async fn a_probe_that_could_not_run_has_no_result() {
     for kind in [Kind::Liveness, Kind::Readiness, Kind::Startup] {
         // Each period makes three attempts, and none of the five periods has a result.
-        let (reported, recorded) = watched(kind, 1, &"???".repeat(5)).await;
+        let (reported, recorded) = run_script(kind, 1, &"???".repeat(5)).await;
         assert!(reported.is_empty(), "{kind:?}");
         let unknown =
             format!("{} probe errored and resulted in unknown state: the runtime is unavailable", kind.title());
@@ -74,18 +74,18 @@ async fn a_probe_that_could_not_run_has_no_result() {
 
 #[tokio::test]
 async fn an_error_keeps_the_previous_result() {
-    let (reported, _) = watched(Kind::Readiness, 1, "+??????").await;
+    let (reported, _) = run_script(Kind::Readiness, 1, "+??????").await;
     assert_eq!(reported, [true]);
     // An error neither resets the count of consecutive failures nor adds to it.
-    let (reported, _) = watched(Kind::Liveness, 3, "-???-???").await;
+    let (reported, _) = run_script(Kind::Liveness, 3, "-???-???").await;
     assert!(reported.is_empty());
-    let (reported, _) = watched(Kind::Liveness, 3, "-???-???-").await;
+    let (reported, _) = run_script(Kind::Liveness, 3, "-???-???-").await;
     assert_eq!(reported, [false]);
 }
 
 #[tokio::test]
 async fn an_attempt_that_could_not_run_is_retried_immediately() {
-    let (reported, recorded) = watched(Kind::Liveness, 1, "??-").await;
+    let (reported, recorded) = run_script(Kind::Liveness, 1, "??-").await;
     assert_eq!((reported, recorded), (vec![false], vec!["Liveness probe failed: no".to_owned()]));
 }
 
@@ -96,7 +96,7 @@ async fn a_runtime_outage_is_not_a_probe_failure() {
         container_id: "id".into(),
         probe: serde_json::from_value(serde_json::json!({"exec": {"command": ["true"]}})).unwrap(),
         ip: "127.0.0.1".into(),
-        cri: Cri::absent(),
+        cri: Cri::unavailable(),
     };
     let result = prober.attempt(Duration::from_secs(1)).await;
     assert!(matches!(result, Err(Failure::Errored(_))), "{result:?}");

@@ -7,12 +7,12 @@ use actix_web::rt::net::TcpStream;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
-use trireme_service::access::{Access, Caller, Lives, Reviews, Wish, bearer};
+use trireme_service::access::{Access, CacheTtls, Caller, RequestAttributes, Reviews, bearer};
 use trireme_service::tls::Peer;
 
 /// Upstream's default cache lifetimes.
-const CACHE_TTLS: Lives =
-    Lives { token: Duration::from_secs(120), allowed: Duration::from_secs(300), denied: Duration::from_secs(30) };
+const CACHE_TTLS: CacheTtls =
+    CacheTtls { token: Duration::from_secs(120), allowed: Duration::from_secs(300), denied: Duration::from_secs(30) };
 
 /// Why a request is denied.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,13 +85,13 @@ impl Authorizer {
         let header = request.headers().get("authorization").and_then(|value| value.to_str().ok());
         let token = header.and_then(bearer).ok_or(Denial::Unauthenticated)?;
         // An unauthenticated client is not given the reason.
-        let known = self.access.caller(token).await;
-        let known = known.inspect_err(|error| tracing::debug!(%error, "failed to authenticate bearer token"));
-        known.ok().flatten().ok_or(Denial::Unauthenticated)
+        let caller = self.access.caller(token).await;
+        let caller = caller.inspect_err(|error| tracing::debug!(%error, "failed to authenticate bearer token"));
+        caller.ok().flatten().ok_or(Denial::Unauthenticated)
     }
 
     async fn authorize(&self, caller: &Caller, verb: &'static str, subresource: &'static str) -> Result<bool, Denial> {
-        let attributes = Wish::Node { verb, node: self.node.clone(), subresource };
+        let attributes = RequestAttributes::Node { verb, node: self.node.clone(), subresource };
         self.access.allows(caller, &attributes).await.map_err(|error| {
             let name = &caller.name;
             tracing::info!(%error, user = name, verb, subresource, "failed to authorize request");
@@ -128,17 +128,17 @@ fn subresources(path: &str) -> &'static [&'static str] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use trireme_service::access::Answer;
+    use trireme_service::access::ReviewFuture;
 
     /// An API server that is unavailable.
     struct Unavailable;
 
     impl Reviews for Unavailable {
-        fn caller<'a>(&'a self, _token: &'a str) -> Answer<'a, Option<Caller>> {
+        fn caller<'a>(&'a self, _token: &'a str) -> ReviewFuture<'a, Option<Caller>> {
             Box::pin(async { Err("10.0.0.1:6443 is unavailable".to_owned()) })
         }
 
-        fn allows<'a>(&'a self, _caller: &'a Caller, _wish: &'a Wish) -> Answer<'a, bool> {
+        fn allows<'a>(&'a self, _caller: &'a Caller, _attributes: &'a RequestAttributes) -> ReviewFuture<'a, bool> {
             Box::pin(async { Err("10.0.0.1:6443 is unavailable".to_owned()) })
         }
     }

@@ -18,9 +18,9 @@ const ERROR: u8 = 3;
 const RESIZE: u8 = 4;
 
 /// The protocol spoken with the runtime.
-const RUNTIME: [&str; 1] = ["v4.channel.k8s.io"];
+const RUNTIME_PROTOCOLS: [&str; 1] = ["v4.channel.k8s.io"];
 /// A longer `Status` from the runtime is truncated.
-const MAX_STATUS: usize = 1 << 20;
+const MAX_STATUS_BYTES: usize = 1 << 20;
 
 /// Which streams a command has.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -57,18 +57,18 @@ pub(super) async fn run(mut client: Client, url: String, channels: Channels) {
     };
     client.codec.send(&mut client.session, first, &[]).await;
     let message = match connect(&url, channels).await {
-        Ok((frames, streams, opened)) => carry(&mut client, frames, streams, opened).await,
+        Ok((frames, streams, opened)) => relay(&mut client, frames, streams, opened).await,
         Err(error) => client.version.failed(&error.to_string()),
     };
     if !message.is_empty() {
         client.codec.send(&mut client.session, ERROR, message.as_bytes()).await;
     }
-    // The client may be gone already.
+    // The client may have disconnected already.
     let _ = client.session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
 }
 
 async fn connect(url: &str, channels: Channels) -> crate::error::Result<(Frames, Streams, HashMap<u8, u32>)> {
-    let (frames, mut streams) = spdy::session(runtime::connect(url, &RUNTIME).await?);
+    let (frames, mut streams) = spdy::session(runtime::connect(url, &RUNTIME_PROTOCOLS).await?);
     let opened = open(&mut streams, channels).await;
     let opened =
         opened.map_err(|error| crate::error::Error::Pod(format!("the runtime's streaming server: {error}")))?;
@@ -85,25 +85,26 @@ async fn open(streams: &mut Streams, channels: Channels) -> std::io::Result<Hash
         (RESIZE, "resize", channels.tty),
     ];
     let mut opened = HashMap::new();
-    for (channel, name, _) in all.into_iter().filter(|(_, _, wanted)| *wanted) {
+    for (channel, name, _) in all.into_iter().filter(|(_, _, enabled)| *enabled) {
         opened.insert(channel, streams.open(&[("streamtype", name)]).await?);
     }
     Ok(opened)
 }
 
 /// Copies in both directions, and returns the final message for the error channel.
-async fn carry(client: &mut Client, frames: Frames, mut streams: Streams, opened: HashMap<u8, u32>) -> String {
+async fn relay(client: &mut Client, frames: Frames, mut streams: Streams, opened: HashMap<u8, u32>) -> String {
     let (pings, pings_rx) = mpsc::channel(8);
     let mut session = client.session.clone();
-    let up = up(&mut client.messages, session.clone(), client.codec, &mut streams, &opened, pings_rx);
-    let down = down(frames, &mut session, client.codec, &opened, pings);
+    let upstream =
+        copy_to_runtime(&mut client.messages, session.clone(), client.codec, &mut streams, &opened, pings_rx);
+    let downstream = copy_to_client(frames, &mut session, client.codec, &opened, pings);
     let end = tokio::select! {
-        () = up => SessionEnd::Gone,
-        end = down => end,
+        () = upstream => SessionEnd::Disconnected,
+        end = downstream => end,
     };
     streams.close().await;
     match end {
-        SessionEnd::Gone => String::new(),
+        SessionEnd::Disconnected => String::new(),
         SessionEnd::Exited(status) => client.version.exited(&status),
         SessionEnd::Broken(reason) => client.version.failed(&format!("error reading from error stream: {reason}")),
     }
@@ -112,15 +113,15 @@ async fn carry(client: &mut Client, frames: Frames, mut streams: Streams, opened
 /// How the session ended.
 enum SessionEnd {
     /// The client disconnected.
-    Gone,
+    Disconnected,
     /// The command exited, and the runtime sent this `Status`.
     Exited(Vec<u8>),
     /// The connection to the runtime broke.
     Broken(String),
 }
 
-/// From the client to the runtime; returns when the client is gone.
-async fn up(
+/// Copies from the client to the runtime, until the client disconnects.
+async fn copy_to_runtime(
     messages: &mut AggregatedMessageStream,
     mut session: Session,
     codec: Codec,
@@ -128,12 +129,12 @@ async fn up(
     opened: &HashMap<u8, u32>,
     mut pings: mpsc::Receiver<u32>,
 ) {
-    let mut open = true;
+    let mut is_open = true;
     loop {
         let message = tokio::select! {
             message = messages.next() => message,
             Some(id) = pings.recv() => {
-                open &= streams.pong(id).await.is_ok();
+                is_open &= streams.pong(id).await.is_ok();
                 continue;
             }
         };
@@ -146,7 +147,7 @@ async fn up(
         let written = match codec.decode(message) {
             Input::Closed => return,
             // The command has exited, but its output may still be on the way to the client.
-            _ if !open => continue,
+            _ if !is_open => continue,
             Input::Data { channel: channel @ (STDIN | RESIZE), data } => match opened.get(&channel) {
                 Some(stream) => streams.data(*stream, &data, false).await,
                 None => continue,
@@ -159,13 +160,13 @@ async fn up(
         };
         if let Err(error) = written {
             tracing::debug!(%error, "failed to forward input to the runtime");
-            open = false;
+            is_open = false;
         }
     }
 }
 
 /// Copies from the runtime to the client, until the runtime has closed all output streams.
-async fn down(
+async fn copy_to_client(
     mut frames: Frames,
     session: &mut Session,
     codec: Codec,
@@ -173,10 +174,10 @@ async fn down(
     pings: mpsc::Sender<u32>,
 ) -> SessionEnd {
     let by_stream: HashMap<u32, u8> = opened.iter().map(|(channel, stream)| (*stream, *channel)).collect();
-    let mut awaited: Vec<u8> =
+    let mut open_outputs: Vec<u8> =
         opened.keys().copied().filter(|channel| matches!(*channel, STDOUT | STDERR | ERROR)).collect();
     let mut status = Vec::new();
-    while !awaited.is_empty() {
+    while !open_outputs.is_empty() {
         let (stream, data, fin) = match frames.next().await {
             Ok(Some(Frame::Data { stream, data, fin })) => (stream, data, fin),
             Ok(Some(Frame::Reset { stream })) => (stream, bytes::Bytes::new(), true),
@@ -191,12 +192,12 @@ async fn down(
         };
         let Some(channel) = by_stream.get(&stream).copied() else { continue };
         if channel == ERROR {
-            status.extend_from_slice(&data[..data.len().min(MAX_STATUS - status.len())]);
+            status.extend_from_slice(&data[..data.len().min(MAX_STATUS_BYTES - status.len())]);
         } else if !data.is_empty() && !codec.send(session, channel, &data).await {
-            return SessionEnd::Gone;
+            return SessionEnd::Disconnected;
         }
         if fin {
-            awaited.retain(|known| *known != channel);
+            open_outputs.retain(|other| *other != channel);
         }
     }
     SessionEnd::Exited(status)

@@ -1,6 +1,6 @@
 //! port-forward: relays connections to a Pod through the runtime. Neither direction blocks the other.
 
-use super::runtime::Wire;
+use super::runtime::SpdyConnection;
 use super::spdy::{self, Frame, Frames, Streams};
 use super::websocket::{Codec, Input};
 use actix_ws::{AggregatedMessage, AggregatedMessageStream, CloseCode, CloseReason, Session};
@@ -10,23 +10,27 @@ use std::collections::HashMap;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 
-const BUFFER: usize = 32 << 10;
+const BUFFER_SIZE: usize = 32 << 10;
 /// Each port takes two channels, and a channel number is one byte.
-const PORTS: usize = 100;
+const MAX_PORTS: usize = 100;
 
 /// Tunnels SPDY through a WebSocket without parsing it.
-pub(super) async fn tunnel(session: Session, messages: AggregatedMessageStream, wire: Wire) {
+pub(super) async fn tunnel(session: Session, messages: AggregatedMessageStream, wire: SpdyConnection) {
     let (read, mut write) = tokio::io::split(wire);
     tokio::select! {
-        () = tunnel_up(messages, session.clone(), &mut write) => {}
-        () = tunnel_down(read, session.clone()) => {}
+        () = tunnel_to_runtime(messages, session.clone(), &mut write) => {}
+        () = tunnel_to_client(read, session.clone()) => {}
     }
     // Close both sides; either may be closed already.
     let _ = write.shutdown().await;
     let _ = session.close(Some(CloseReason { code: CloseCode::Normal, description: None })).await;
 }
 
-async fn tunnel_up(mut messages: AggregatedMessageStream, mut session: Session, write: &mut WriteHalf<Wire>) {
+async fn tunnel_to_runtime(
+    mut messages: AggregatedMessageStream,
+    mut session: Session,
+    write: &mut WriteHalf<SpdyConnection>,
+) {
     loop {
         let done = match messages.next().await {
             Some(Ok(AggregatedMessage::Binary(data))) => write.write_all(&data).await.is_err(),
@@ -40,22 +44,22 @@ async fn tunnel_up(mut messages: AggregatedMessageStream, mut session: Session, 
     }
 }
 
-async fn tunnel_down(mut read: ReadHalf<Wire>, mut session: Session) {
-    let mut buffer = BytesMut::with_capacity(BUFFER);
+async fn tunnel_to_client(mut read: ReadHalf<SpdyConnection>, mut session: Session) {
+    let mut buffer = BytesMut::with_capacity(BUFFER_SIZE);
     while let Ok(1..) = read.read_buf(&mut buffer).await {
         if session.binary(buffer.split().freeze()).await.is_err() {
             return;
         }
-        buffer.reserve(BUFFER);
+        buffer.reserve(BUFFER_SIZE);
     }
 }
 
 /// Relays two channels per port, data and error. Each begins with the port number.
-pub(super) async fn channels(
+pub(super) async fn relay_channels(
     mut session: Session,
     messages: AggregatedMessageStream,
     codec: Codec,
-    wire: Wire,
+    wire: SpdyConnection,
     ports: Vec<u16>,
 ) {
     let (frames, mut streams) = spdy::session(wire);
@@ -64,8 +68,8 @@ pub(super) async fn channels(
         let by_stream = by_channel.iter().map(|(channel, stream)| (*stream, *channel)).collect();
         let (pings, pings_rx) = mpsc::channel(8);
         tokio::select! {
-            up = up(messages, session.clone(), codec, &mut streams, &by_channel, pings_rx) => up,
-            down = down(frames, session.clone(), codec, by_stream, pings) => down,
+            result = copy_to_runtime(messages, session.clone(), codec, &mut streams, &by_channel, pings_rx) => result,
+            result = copy_to_client(frames, session.clone(), codec, by_stream, pings) => result,
         }
     }
     .await;
@@ -84,7 +88,7 @@ async fn open(
     ports: &[u16],
 ) -> std::io::Result<HashMap<u8, u32>> {
     let mut by_channel = HashMap::new();
-    for (index, port) in (0u8..).zip(ports.iter().take(PORTS)) {
+    for (index, port) in (0u8..).zip(ports.iter().take(MAX_PORTS)) {
         let (number, id) = (port.to_string(), index.to_string());
         for (channel, kind) in [(index * 2 + 1, "error"), (index * 2, "data")] {
             let headers = [("streamtype", kind), ("port", number.as_str()), ("requestid", id.as_str())];
@@ -102,7 +106,7 @@ async fn open(
     Ok(by_channel)
 }
 
-async fn up(
+async fn copy_to_runtime(
     mut messages: AggregatedMessageStream,
     mut session: Session,
     codec: Codec,
@@ -136,7 +140,7 @@ async fn up(
     }
 }
 
-async fn down(
+async fn copy_to_client(
     mut frames: Frames,
     mut session: Session,
     codec: Codec,

@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// The delay after a failure to bind.
-const RETRY: Duration = Duration::from_secs(5);
+const BIND_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Serves until it is dropped, or not at all for port 0. Must be called inside an actix system.
 pub async fn serve(address: IpAddr, port: u16) {
@@ -35,6 +35,6 @@ pub async fn serve(address: IpAddr, port: u16) {
             }
             Err(_) => {}
         }
-        tokio::time::sleep(RETRY).await;
+        tokio::time::sleep(BIND_RETRY_DELAY).await;
     }
 }

@@ -9,13 +9,13 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The polling interval of the file.
-const POLL: Duration = Duration::from_millis(100);
-/// The first and the longest interval between checks of the container's state.
-const STATE_CHECK: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The initial and the maximum interval between checks of the container's state.
+const STATE_CHECK_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 
-/// What woke the waiter.
+/// Why [`Watch::wait`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Woken {
+pub(super) enum WatchEvent {
     /// The file may have changed.
     Changed,
     /// It is time to check whether the container is still running.
@@ -35,33 +35,33 @@ impl Watch {
     /// Starts watching. The caller must then read the file to its end.
     pub(super) fn new(path: &Path) -> Self {
         Self {
-            seen: identify(path),
+            seen: inode_and_len(path),
             path: path.to_owned(),
-            next_check: (Instant::now() + STATE_CHECK.0, STATE_CHECK.0),
+            next_check: (Instant::now() + STATE_CHECK_BOUNDS.0, STATE_CHECK_BOUNDS.0),
         }
     }
 
     /// Waits until there is something to do.
-    pub(super) async fn wait(&mut self) -> Woken {
+    pub(super) async fn wait(&mut self) -> WatchEvent {
         loop {
-            let now = identify(&self.path);
-            if now != self.seen {
-                self.seen = now;
-                self.next_check = (Instant::now() + STATE_CHECK.0, STATE_CHECK.0);
-                return Woken::Changed;
+            let current = inode_and_len(&self.path);
+            if current != self.seen {
+                self.seen = current;
+                self.next_check = (Instant::now() + STATE_CHECK_BOUNDS.0, STATE_CHECK_BOUNDS.0);
+                return WatchEvent::Changed;
             }
-            let (due, pause) = self.next_check;
+            let (due, interval) = self.next_check;
             if Instant::now() >= due {
-                let longer = (pause * 2).min(STATE_CHECK.1);
-                self.next_check = (Instant::now() + longer, longer);
-                return Woken::CheckState;
+                let next_interval = (interval * 2).min(STATE_CHECK_BOUNDS.1);
+                self.next_check = (Instant::now() + next_interval, next_interval);
+                return WatchEvent::CheckState;
             }
-            tokio::time::sleep_until(due.min(Instant::now() + POLL)).await;
+            tokio::time::sleep_until(due.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }
 }
 
-fn identify(path: &Path) -> Option<(u64, u64)> {
+fn inode_and_len(path: &Path) -> Option<(u64, u64)> {
     std::fs::metadata(path).ok().map(|meta| (meta.ino(), meta.len()))
 }
 
@@ -71,7 +71,7 @@ mod tests {
     use std::io::Write as _;
 
     #[tokio::test]
-    async fn state_checks_back_off_and_a_write_wakes() {
+    async fn state_checks_back_off_and_writes_are_detected() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         let mut file = std::fs::File::create(&path).unwrap();
@@ -79,18 +79,18 @@ mod tests {
         let start = Instant::now();
         let mut checks = 0;
         while start.elapsed() < Duration::from_secs(2) {
-            assert_eq!(watch.wait().await, Woken::CheckState);
+            assert_eq!(watch.wait().await, WatchEvent::CheckState);
             checks += 1;
         }
         assert!((2..=5).contains(&checks), "{checks} times in two seconds");
         file.write_all(b"x").unwrap();
-        assert_eq!(watch.wait().await, Woken::Changed);
+        assert_eq!(watch.wait().await, WatchEvent::Changed);
         let start = Instant::now();
-        assert_eq!(watch.wait().await, Woken::CheckState);
-        assert!(start.elapsed() <= Duration::from_millis(1000), "it may have been its last line");
+        assert_eq!(watch.wait().await, WatchEvent::CheckState);
+        assert!(start.elapsed() <= Duration::from_millis(1000), "the container may have exited after that line");
         std::fs::rename(&path, dir.path().join("0.log.1")).unwrap();
-        assert_eq!(watch.wait().await, Woken::Changed, "rotated");
+        assert_eq!(watch.wait().await, WatchEvent::Changed, "rotated");
         std::fs::write(&path, "").unwrap();
-        assert_eq!(watch.wait().await, Woken::Changed, "a new one");
+        assert_eq!(watch.wait().await, WatchEvent::Changed, "recreated");
     }
 }

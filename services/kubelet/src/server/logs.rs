@@ -1,6 +1,6 @@
 //! Logs of containers, in the format that CRI runtimes write: `<time> <stdout|stderr> <P|F> <text>`.
 
-use super::log_watch::{Watch, Woken};
+use super::log_watch::{Watch, WatchEvent};
 use crate::cri::Cri;
 use crate::cri::state::Stage;
 use crate::pod::view;
@@ -13,9 +13,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncBufReadExt as _, AsyncSeekExt as _, BufReader};
 
-const BLOCK: u64 = 64 << 10;
+const BLOCK_SIZE: u64 = 64 << 10;
 /// Lines are collected up to this size before they are sent.
-const CHUNK: usize = 32 << 10;
+const CHUNK_SIZE: usize = 32 << 10;
 
 /// Query parameters, as the API server passes them on.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
@@ -31,14 +31,14 @@ pub struct Parameters {
     stream: Option<String>,
 }
 
-fn truth(text: Option<&String>) -> bool {
+fn is_true(text: Option<&String>) -> bool {
     text.is_some_and(|text| !matches!(text.to_lowercase().as_str(), "false" | "0"))
 }
 
 impl Parameters {
     /// Whether the log of the previous run is requested.
     pub fn previous(&self) -> bool {
-        truth(self.previous.as_ref())
+        is_true(self.previous.as_ref())
     }
 }
 
@@ -55,7 +55,7 @@ pub struct Options {
 
 impl Options {
     /// Reads the parameters.
-    pub fn of(parameters: &Parameters) -> Result<Self, String> {
+    pub fn from_parameters(parameters: &Parameters) -> Result<Self, String> {
         let number = |name: &str, text: &Option<String>| match text.as_deref() {
             None => Ok(None),
             Some(text) => text.parse::<u64>().map(Some).map_err(|_| format!("{name}: Invalid value: \"{text}\"")),
@@ -71,10 +71,10 @@ impl Options {
             since = Timestamp::now().checked_sub(SignedDuration::from_secs(seconds)).ok();
         }
         Ok(Self {
-            follow: truth(parameters.follow.as_ref()),
+            follow: is_true(parameters.follow.as_ref()),
             tail: number("tailLines", &parameters.tail_lines)?,
             since,
-            timestamps: truth(parameters.timestamps.as_ref()),
+            timestamps: is_true(parameters.timestamps.as_ref()),
             limit: number("limitBytes", &parameters.limit_bytes)?,
             stream: match parameters.stream.as_deref() {
                 Some("Stdout") => Some("stdout"),
@@ -87,12 +87,12 @@ impl Options {
 
 /// The file of one run of a container.
 #[derive(Debug, Clone)]
-pub struct Window {
+pub struct LogFile {
     path: PathBuf,
     container_id: String,
 }
 
-impl Window {
+impl LogFile {
     /// Finds the file. Errors have upstream's messages.
     pub async fn find(cri: &Cri, pod: &Pod, container: &str, previous: bool) -> Result<Self, String> {
         let name = view::name(pod);
@@ -100,13 +100,13 @@ impl Window {
         let mut runs = state.containers.iter().filter(|run| run.name == container);
         let latest = runs.next();
         if previous {
-            let waits = status_of(pod, container).is_some_and(|status| is_waiting(status).is_some());
+            let is_waiting = container_status(pod, container).is_some_and(|status| waiting_reason(status).is_some());
             // A container in backoff has exited once more than its status shows.
-            let ended = match latest {
-                Some(latest) if latest.stage != Stage::Running && waits => Some(latest),
+            let terminated = match latest {
+                Some(latest) if latest.stage != Stage::Running && is_waiting => Some(latest),
                 _ => runs.next(),
             };
-            let run = ended
+            let run = terminated
                 .ok_or_else(|| format!("previous terminated container \"{container}\" in pod \"{name}\" not found"))?;
             return Ok(Self { path: PathBuf::from(&run.log_path), container_id: run.id.clone() });
         }
@@ -115,22 +115,21 @@ impl Window {
                 Ok(Self { path: PathBuf::from(&run.log_path), container_id: run.id.clone() })
             }
             _ => {
-                let status = status_of(pod, container);
-                let (reason, message) = status.and_then(is_waiting).unwrap_or_default();
-                let waits = format!("container \"{container}\" in pod \"{name}\" is waiting to start");
-                Err(match reason.as_str() {
-                    "" => format!("{waits}: ContainerCreating"),
-                    "ErrImagePull" => format!("{waits}: image can't be pulled"),
-                    "ImagePullBackOff" => format!("{waits}: trying and failing to pull image"),
-                    _ if message.is_empty() => format!("{waits}: {reason}"),
-                    _ => format!("{waits}: {reason}"),
+                let status = container_status(pod, container);
+                let reason = status.and_then(waiting_reason).unwrap_or_default();
+                let prefix = format!("container \"{container}\" in pod \"{name}\" is waiting to start");
+                Err(match reason {
+                    "" => format!("{prefix}: ContainerCreating"),
+                    "ErrImagePull" => format!("{prefix}: image can't be pulled"),
+                    "ImagePullBackOff" => format!("{prefix}: trying and failing to pull image"),
+                    _ => format!("{prefix}: {reason}"),
                 })
             }
         }
     }
 }
 
-fn status_of<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
+fn container_status<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
     let status = pod.status.as_ref()?;
     [&status.container_statuses, &status.init_container_statuses, &status.ephemeral_container_statuses]
         .into_iter()
@@ -139,32 +138,32 @@ fn status_of<'a>(pod: &'a Pod, container: &str) -> Option<&'a ContainerStatus> {
         .find(|status| status.name == container)
 }
 
-fn is_waiting(status: &ContainerStatus) -> Option<(String, String)> {
+fn waiting_reason(status: &ContainerStatus) -> Option<&str> {
     let waiting = status.state.as_ref()?.waiting.as_ref()?;
-    Some((waiting.reason.clone().unwrap_or_default(), waiting.message.clone().unwrap_or_default()))
+    Some(waiting.reason.as_deref().unwrap_or_default())
 }
 
 /// One line of a log file.
 struct Line<'a> {
     time: &'a str,
     stream: &'a str,
-    whole: bool,
+    is_full: bool,
     text: &'a [u8],
 }
 
 fn parse(line: &[u8]) -> Option<Line<'_>> {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     let mut parts = line.splitn(4, |byte| *byte == b' ');
-    let mut word = || std::str::from_utf8(parts.next()?).ok();
-    let (time, stream, tags) = (word()?, word()?, word()?);
+    let mut field = || std::str::from_utf8(parts.next()?).ok();
+    let (time, stream, tags) = (field()?, field()?, field()?);
     let text = parts.next().unwrap_or_default();
-    Some(Line { time, stream, whole: tags.split(':').next() == Some("F"), text })
+    Some(Line { time, stream, is_full: tags.split(':').next() == Some("F"), text })
 }
 
-/// Turns lines of the file into what the client gets.
+/// Converts log file lines to the response body.
 struct Writer {
     options: Options,
-    left: u64,
+    bytes_left: u64,
     /// Without `follow`, lines that the container appends during the read must not lengthen the requested tail.
     lines_left: u64,
     at_line_start: bool,
@@ -174,11 +173,17 @@ struct Writer {
 impl Writer {
     fn new(options: Options) -> Self {
         let lines_left = options.tail.filter(|_| !options.follow).unwrap_or(u64::MAX);
-        Self { left: options.limit.unwrap_or(u64::MAX), lines_left, options, at_line_start: true, out: Vec::new() }
+        Self {
+            bytes_left: options.limit.unwrap_or(u64::MAX),
+            lines_left,
+            options,
+            at_line_start: true,
+            out: Vec::new(),
+        }
     }
 
     fn is_done(&self) -> bool {
-        self.left == 0 || self.lines_left == 0
+        self.bytes_left == 0 || self.lines_left == 0
     }
 
     fn push(&mut self, raw: &[u8]) {
@@ -200,16 +205,16 @@ impl Writer {
             self.write(b" ");
         }
         self.write(line.text);
-        if line.whole {
+        if line.is_full {
             self.write(b"\n");
         }
-        self.at_line_start = line.whole;
+        self.at_line_start = line.is_full;
     }
 
     fn write(&mut self, bytes: &[u8]) {
-        let fits = usize::try_from(self.left).unwrap_or(usize::MAX).min(bytes.len());
-        self.out.extend_from_slice(&bytes[..fits]);
-        self.left -= fits as u64;
+        let len = usize::try_from(self.bytes_left).unwrap_or(usize::MAX).min(bytes.len());
+        self.out.extend_from_slice(&bytes[..len]);
+        self.bytes_left -= len as u64;
     }
 
     fn take(&mut self) -> Bytes {
@@ -218,19 +223,19 @@ impl Writer {
 }
 
 /// The log as a stream of chunks. With `follow`, it ends when the container exits.
-pub fn stream(cri: Cri, window: Window, options: Options) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
+pub fn stream(cri: Cri, log_file: LogFile, options: Options) -> impl Stream<Item = Result<Bytes, std::io::Error>> {
     async_stream::try_stream! {
         let mut writer = Writer::new(options.clone());
-        let mut watch = options.follow.then(|| Watch::new(&window.path));
-        let Some(mut file) = open(&window.path, options.tail).await? else { return };
+        let mut watch = options.follow.then(|| Watch::new(&log_file.path));
+        let Some(mut file) = open(&log_file.path, options.tail).await? else { return };
         let mut line = Vec::new();
-        let mut ended = false;
+        let mut has_exited = false;
         loop {
             let read = file.reader.read_until(b'\n', &mut line).await?;
             if read > 0 && line.ends_with(b"\n") {
                 writer.push(&line);
                 line.clear();
-                if writer.out.len() >= CHUNK {
+                if writer.out.len() >= CHUNK_SIZE {
                     yield writer.take();
                 }
                 if writer.is_done() {
@@ -241,22 +246,22 @@ pub fn stream(cri: Cri, window: Window, options: Options) -> impl Stream<Item = 
             if !writer.out.is_empty() {
                 yield writer.take();
             }
-            let Some(waits) = &mut watch else { break };
-            if let Some(newer) = file.replaced(&window.path).await? {
+            let Some(watcher) = &mut watch else { break };
+            if let Some(newer) = file.replaced(&log_file.path).await? {
                 // Start watching before reading, so that no write is missed.
-                *waits = Watch::new(&window.path);
+                *watcher = Watch::new(&log_file.path);
                 file = newer;
                 line.clear();
                 continue;
             }
-            if ended {
+            if has_exited {
                 break;
             }
-            if waits.wait().await == Woken::Changed {
+            if watcher.wait().await == WatchEvent::Changed {
                 continue;
             }
-            let running = cri.container_status(&window.container_id).await;
-            ended = match running {
+            let running = cri.container_status(&log_file.container_id).await;
+            has_exited = match running {
                 Ok(Some(status)) => Stage::from(status.state()) != Stage::Running,
                 Ok(None) => true,
                 Err(_) => false,
@@ -268,12 +273,12 @@ pub fn stream(cri: Cri, window: Window, options: Options) -> impl Stream<Item = 
     }
 }
 
-struct Open {
+struct OpenFile {
     reader: BufReader<tokio::fs::File>,
     inode: u64,
 }
 
-impl Open {
+impl OpenFile {
     /// The new file, if this one was rotated and has been read to its end.
     async fn replaced(&mut self, path: &Path) -> std::io::Result<Option<Self>> {
         match tokio::fs::metadata(path).await {
@@ -283,7 +288,7 @@ impl Open {
     }
 }
 
-async fn open(path: &Path, tail: Option<u64>) -> std::io::Result<Option<Open>> {
+async fn open(path: &Path, tail: Option<u64>) -> std::io::Result<Option<OpenFile>> {
     let offset = {
         let path = path.to_owned();
         let measured = tokio::task::spawn_blocking(move || match std::fs::File::open(&path) {
@@ -299,17 +304,17 @@ async fn open(path: &Path, tail: Option<u64>) -> std::io::Result<Option<Open>> {
     let mut file = tokio::fs::File::open(path).await?;
     let inode = file.metadata().await?.ino();
     file.seek(SeekFrom::Start(offset)).await?;
-    Ok(Some(Open { reader: BufReader::with_capacity(64 << 10, file), inode }))
+    Ok(Some(OpenFile { reader: BufReader::with_capacity(64 << 10, file), inode }))
 }
 
 /// The offset at which the requested number of last lines begins.
 fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
     let end = file.metadata()?.len();
-    let mut wanted = lines;
+    let mut remaining = lines;
     let mut at = end;
     let mut block = Vec::new();
     while at > 0 {
-        let from = at.saturating_sub(BLOCK);
+        let from = at.saturating_sub(BLOCK_SIZE);
         block.resize(usize::try_from(at - from).unwrap_or_default(), 0);
         file.seek(SeekFrom::Start(from))?;
         file.read_exact(&mut block)?;
@@ -317,10 +322,10 @@ fn tail_offset(file: &mut std::fs::File, lines: u64) -> std::io::Result<u64> {
             let position = from + index as u64;
             // A trailing newline terminates the last line and does not start a new one.
             if *byte == b'\n' && position + 1 < end {
-                if wanted <= 1 {
-                    return Ok(if wanted == 0 { end } else { position + 1 });
+                if remaining <= 1 {
+                    return Ok(if remaining == 0 { end } else { position + 1 });
                 }
-                wanted -= 1;
+                remaining -= 1;
             }
         }
         at = from;
@@ -344,6 +349,20 @@ pub fn last_lines(path: &Path, lines: usize, bytes: usize) -> String {
     read().unwrap_or_else(|error| format!("Error on reading termination message from logs: {error}"))
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `LogFile`")]
+pub type Window = LogFile;
+
+impl Options {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_parameters`")]
+    pub fn of(parameters: &Parameters) -> Result<Self, String> {
+        Self::from_parameters(parameters)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -351,32 +370,32 @@ mod tests {
     const LOG: &str = "2026-01-01T00:00:01.5Z stdout F one\n2026-01-01T00:00:02Z stderr P tw\n\
                        2026-01-01T00:00:02Z stderr F o\n2026-01-01T00:00:03Z stdout F three x\n";
 
-    fn written(options: Options) -> String {
+    fn render(options: Options) -> String {
         let mut writer = Writer::new(options);
         LOG.as_bytes().split_inclusive(|byte| *byte == b'\n').for_each(|line| writer.push(line));
         String::from_utf8(writer.out).unwrap()
     }
 
     #[test]
-    fn lines_are_put_together() {
-        assert_eq!(written(Options::default()), "one\ntwo\nthree x\n");
+    fn partial_lines_are_joined() {
+        assert_eq!(render(Options::default()), "one\ntwo\nthree x\n");
         let stamped = "2026-01-01T00:00:01.5Z one\n2026-01-01T00:00:02Z two\n2026-01-01T00:00:03Z three x\n";
-        assert_eq!(written(Options { timestamps: true, ..Options::default() }), stamped);
-        assert_eq!(written(Options { stream: Some("stderr"), ..Options::default() }), "two\n");
-        assert_eq!(written(Options { limit: Some(6), ..Options::default() }), "one\ntw");
+        assert_eq!(render(Options { timestamps: true, ..Options::default() }), stamped);
+        assert_eq!(render(Options { stream: Some("stderr"), ..Options::default() }), "two\n");
+        assert_eq!(render(Options { limit: Some(6), ..Options::default() }), "one\ntw");
         let since = Some("2026-01-01T00:00:02Z".parse().unwrap());
-        assert_eq!(written(Options { since, ..Options::default() }), "two\nthree x\n");
+        assert_eq!(render(Options { since, ..Options::default() }), "two\nthree x\n");
     }
 
     #[test]
     fn lines_appended_during_the_read_do_not_lengthen_a_tail() {
-        assert_eq!(written(Options { tail: Some(1), ..Options::default() }), "one\n");
-        assert_eq!(written(Options { tail: Some(0), ..Options::default() }), "");
-        assert_eq!(written(Options { tail: Some(1), follow: true, ..Options::default() }), "one\ntwo\nthree x\n");
+        assert_eq!(render(Options { tail: Some(1), ..Options::default() }), "one\n");
+        assert_eq!(render(Options { tail: Some(0), ..Options::default() }), "");
+        assert_eq!(render(Options { tail: Some(1), follow: true, ..Options::default() }), "one\ntwo\nthree x\n");
     }
 
     #[test]
-    fn the_last_lines_of_a_file() {
+    fn reads_the_last_lines() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("0.log");
         std::fs::write(&path, LOG).unwrap();
@@ -387,11 +406,11 @@ mod tests {
     }
 
     #[test]
-    fn parameters() {
+    fn parses_parameters() {
         let parameters = Parameters { tail_lines: Some("x".into()), ..Parameters::default() };
-        assert_eq!(Options::of(&parameters).unwrap_err(), "tailLines: Invalid value: \"x\"");
+        assert_eq!(Options::from_parameters(&parameters).unwrap_err(), "tailLines: Invalid value: \"x\"");
         let parameters =
             Parameters { follow: Some("true".into()), previous: Some("false".into()), ..Parameters::default() };
-        assert!(Options::of(&parameters).unwrap().follow && !parameters.previous());
+        assert!(Options::from_parameters(&parameters).unwrap().follow && !parameters.previous());
     }
 }

@@ -30,14 +30,14 @@ use actix_web::dev::ServerHandle;
 use actix_web::http::header::ContentType;
 use actix_web::{App, HttpRequest, HttpResponse, web};
 use k8s_openapi::api::core::v1::Pod;
-use logs::{Options, Window};
+use logs::{LogFile, Options};
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 use trireme_https::Settings;
 use trireme_service::actor::Address;
 use trireme_service::health::Health;
-use trireme_service::tls::{self, Authorities, ClientAuth, Identity};
+use trireme_service::tls::{self, CaBundle, ClientAuth, Identity};
 
 /// How connections are served.
 const SETTINGS: Settings = Settings {
@@ -60,14 +60,14 @@ pub struct State {
 /// Binds the port; a port of 0 is chosen by the system.
 pub fn bind(config: &Config) -> Result<(TcpListener, u16)> {
     let address = (config.address.as_str(), config.port);
-    let failed = |error: std::io::Error| {
+    let bind_error = |error: std::io::Error| {
         Error::Config(format!(
             "cannot serve at {}:{}: {error}; choose another with --port",
             config.address, config.port
         ))
     };
-    let listener = TcpListener::bind(address).map_err(failed)?;
-    let port = listener.local_addr().map_err(failed)?.port();
+    let listener = TcpListener::bind(address).map_err(bind_error)?;
+    let port = listener.local_addr().map_err(bind_error)?.port();
     Ok((listener, port))
 }
 
@@ -81,7 +81,7 @@ pub fn serve(
     let identity = identity(&host.config)?;
     let invalid = |error: trireme_service::Error| Error::Config(error.to_string());
     let clients = match &host.config.client_ca {
-        Some(file) => ClientAuth::Optional(Authorities::from_file(file).map_err(invalid)?),
+        Some(file) => ClientAuth::Optional(CaBundle::from_file(file).map_err(invalid)?),
         None => ClientAuth::None,
     };
     let tls = tls::server_config(&identity, &clients, tls::ALPN_HTTP).map_err(invalid)?;
@@ -90,7 +90,7 @@ pub fn serve(
     let server = trireme_https::serve(listener, &tls, SETTINGS, access::store_peer_identity, move || {
         App::new()
             .app_data(web::Data::new(state.clone()))
-            .default_service(web::to(unknown))
+            .default_service(web::to(not_found))
             .route("/healthz", web::get().to(health_endpoint))
             .route("/healthz/{check}", web::get().to(health_endpoint))
             .route("/pods", web::get().to(pods))
@@ -154,17 +154,17 @@ fn text(code: u16, body: impl Into<String>) -> HttpResponse {
     HttpResponse::build(code).content_type(ContentType::plaintext()).body(body.into())
 }
 
-async fn unknown(state: Data, request: HttpRequest) -> HttpResponse {
+async fn not_found(state: Data, request: HttpRequest) -> HttpResponse {
     admitted!(state, request);
     text(404, "404 page not found\n")
 }
 
 async fn health_endpoint(state: Data, request: HttpRequest) -> HttpResponse {
     admitted!(state, request);
-    match trireme_service::pages::answer(&state.health, request.path(), request.query_string()).await {
-        Some(page) => {
-            let code = actix_web::http::StatusCode::from_u16(page.status).unwrap_or_default();
-            HttpResponse::build(code).content_type(page.content_type).body(page.body)
+    match trireme_service::endpoints::handle(&state.health, request.path(), request.query_string()).await {
+        Some(response) => {
+            let code = actix_web::http::StatusCode::from_u16(response.status).unwrap_or_default();
+            HttpResponse::build(code).content_type(response.content_type).body(response.body)
         }
         None => text(404, "404 page not found\n"),
     }
@@ -215,7 +215,7 @@ struct ContainerPath {
     container: String,
 }
 
-async fn find(state: &State, path: &ContainerPath) -> std::result::Result<Arc<Pod>, HttpResponse> {
+async fn find_pod(state: &State, path: &ContainerPath) -> std::result::Result<Arc<Pod>, HttpResponse> {
     let query = Query::Find { namespace: path.namespace.clone(), name: path.pod.clone(), uid: path.uid.clone() };
     match state.manager.send(query).await {
         Ok(found) => {
@@ -226,7 +226,7 @@ async fn find(state: &State, path: &ContainerPath) -> std::result::Result<Arc<Po
 }
 
 /// The ID of a running container. As upstream, an exited container is not found.
-async fn running(cri: &Cri, pod: &Pod, container: &str) -> std::result::Result<String, HttpResponse> {
+async fn running_container_id(cri: &Cri, pod: &Pod, container: &str) -> std::result::Result<String, HttpResponse> {
     let state = cri.pod_state(view::uid(pod)).await.map_err(|error| text(500, error.to_string()))?;
     match state.latest(container) {
         Some(run) if run.stage == Stage::Running => Ok(run.id.clone()),
@@ -241,22 +241,22 @@ async fn container_logs(
     query: web::Query<logs::Parameters>,
 ) -> HttpResponse {
     admitted!(state, request);
-    let pod = match find(&state, &path).await {
+    let pod = match find_pod(&state, &path).await {
         Ok(pod) => pod,
         Err(response) => return response,
     };
     if view::container(&pod, &path.container).is_none() {
         return text(404, format!("container \"{}\" not found in pod \"{}\"\n", path.container, path.pod));
     }
-    let options = match Options::of(&query) {
+    let options = match Options::from_parameters(&query) {
         Ok(options) => options,
         Err(problem) => return text(422, problem),
     };
-    let window = match Window::find(&state.host.cri, &pod, &path.container, query.previous()).await {
-        Ok(window) => window,
+    let log_file = match LogFile::find(&state.host.cri, &pod, &path.container, query.previous()).await {
+        Ok(log_file) => log_file,
         Err(problem) => return text(400, problem),
     };
-    let stream = logs::stream(state.host.cri.clone(), window, options);
+    let stream = logs::stream(state.host.cri.clone(), log_file, options);
     HttpResponse::Ok().content_type("text/plain; charset=utf-8").streaming(stream)
 }
 
@@ -264,8 +264,8 @@ async fn exec(state: Data, request: HttpRequest, body: web::Payload, path: web::
     admitted!(state, request);
     let target = async {
         remote::check(&request)?;
-        let pod = find(&state, &path).await?;
-        running(&state.host.cri, &pod, &path.container).await
+        let pod = find_pod(&state, &path).await?;
+        running_container_id(&state.host.cri, &pod, &path.container).await
     };
     match target.await {
         Ok(id) => remote::exec(&state.host.cri, &request, body, id).await,
@@ -277,9 +277,9 @@ async fn attach(state: Data, request: HttpRequest, body: web::Payload, path: web
     admitted!(state, request);
     let target = async {
         remote::check(&request)?;
-        let pod = find(&state, &path).await?;
+        let pod = find_pod(&state, &path).await?;
         let tty = view::container(&pod, &path.container).is_some_and(|(_, container)| container.tty == Some(true));
-        Ok::<_, HttpResponse>((running(&state.host.cri, &pod, &path.container).await?, tty))
+        Ok::<_, HttpResponse>((running_container_id(&state.host.cri, &pod, &path.container).await?, tty))
     };
     match target.await {
         Ok((id, tty)) => remote::attach(&state.host.cri, &request, body, id, tty).await,
@@ -294,11 +294,11 @@ async fn port_forward(
     path: web::Path<ContainerPath>,
 ) -> HttpResponse {
     admitted!(state, request);
-    let wanted = match remote::check_ports(&request) {
-        Ok(()) => find(&state, &path).await,
+    let found = match remote::check_ports(&request) {
+        Ok(()) => find_pod(&state, &path).await,
         Err(response) => Err(response),
     };
-    let pod = match wanted {
+    let pod = match found {
         Ok(pod) => pod,
         Err(response) => return response,
     };
@@ -326,15 +326,15 @@ async fn run(
 ) -> HttpResponse {
     admitted!(state, request);
     let target = async {
-        let pod = find(&state, &path).await?;
-        running(&state.host.cri, &pod, &path.container).await
+        let pod = find_pod(&state, &path).await?;
+        running_container_id(&state.host.cri, &pod, &path.container).await
     };
     let id = match target.await {
         Ok(id) => id,
         Err(response) => return response,
     };
-    let words: Vec<String> = query.cmd.split(' ').map(str::to_owned).collect();
-    match state.host.cri.exec_sync(&id, &words, Duration::ZERO).await {
+    let command: Vec<String> = query.cmd.split(' ').map(str::to_owned).collect();
+    match state.host.cri.exec_sync(&id, &command, Duration::ZERO).await {
         Ok(response) => {
             let mut output = response.stdout.to_vec();
             output.extend_from_slice(&response.stderr);

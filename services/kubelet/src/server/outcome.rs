@@ -16,7 +16,7 @@ pub(super) enum Version {
 }
 
 impl Version {
-    pub(super) fn of(protocol: &str) -> Self {
+    pub(super) fn from_protocol(protocol: &str) -> Self {
         match protocol.split_once('.') {
             Some(("v5", _)) => Self::V5,
             Some(("v4", _)) => Self::V4,
@@ -28,54 +28,57 @@ impl Version {
     pub(super) fn exited(self, status: &[u8]) -> String {
         let text = String::from_utf8_lossy(status);
         match self {
-            Self::V1 => serde_json::from_slice(status).map_or_else(|_| text.into_owned(), |status| plain(&status)),
+            Self::V1 => {
+                serde_json::from_slice(status).map_or_else(|_| text.into_owned(), |status| message_text(&status))
+            }
             Self::V4 => text.into_owned(),
-            Self::V5 => of_runtime(status).to_string(),
+            Self::V5 => translate_or_error(status).to_string(),
         }
     }
 
     /// The message for a failure of the connection to the runtime.
     pub(super) fn failed(self, reason: &str) -> String {
-        let status = internal(reason);
-        if self == Self::V1 { plain(&status) } else { status.to_string() }
+        let status = internal_error(reason);
+        if self == Self::V1 { message_text(&status) } else { status.to_string() }
     }
 }
 
-fn plain(status: &Value) -> String {
+fn message_text(status: &Value) -> String {
     status["message"].as_str().unwrap_or_default().to_owned()
 }
 
-fn of_runtime(reported: &[u8]) -> Value {
+fn translate_or_error(reported: &[u8]) -> Value {
     if reported.is_empty() {
         return success();
     }
     match translate(reported) {
         Ok(status) => status,
-        Err(reason) => internal(&reason),
+        Err(reason) => internal_error(&reason),
     }
 }
 
 fn translate(reported: &[u8]) -> Result<Value, String> {
-    let protocol = |reason: &str| format!("error stream protocol error: {reason}");
+    let protocol_error = |reason: &str| format!("error stream protocol error: {reason}");
     let status: Value = serde_json::from_slice(reported).map_err(|error| {
         let text = String::from_utf8_lossy(reported);
-        protocol(&format!("{error} in {}", Value::from(text)))
+        protocol_error(&format!("{error} in {}", Value::from(text)))
     })?;
     match status["status"].as_str() {
         Some("Success") => return Ok(success()),
         Some("Failure") => {}
-        _ => return Err(protocol("unknown error")),
+        _ => return Err(protocol_error("unknown error")),
     }
     if status["reason"] != "NonZeroExitCode" {
         return Err(status["message"].as_str().unwrap_or_default().to_owned());
     }
-    let Some(details) = status["details"].as_object() else { return Err(protocol("details must be set")) };
+    let Some(details) = status["details"].as_object() else { return Err(protocol_error("details must be set")) };
     let mut causes = details.get("causes").and_then(Value::as_array).into_iter().flatten();
     let Some(cause) = causes.find(|cause| cause["reason"] == "ExitCode") else {
-        return Err(protocol("no ExitCode cause given"));
+        return Err(protocol_error("no ExitCode cause given"));
     };
     let text = cause["message"].as_str().unwrap_or_default();
-    let code = text.parse::<u8>().map_err(|_| protocol(&format!("invalid exit code value {}", Value::from(text))))?;
+    let code =
+        text.parse::<u8>().map_err(|_| protocol_error(&format!("invalid exit code value {}", Value::from(text))))?;
     let message = format!("command terminated with non-zero exit code: command terminated with exit code {code}");
     Ok(json!({
         "metadata": {}, "status": "Failure", "message": message, "reason": "NonZeroExitCode",
@@ -87,7 +90,7 @@ fn success() -> Value {
     json!({"metadata": {}, "status": "Success"})
 }
 
-fn internal(reason: &str) -> Value {
+fn internal_error(reason: &str) -> Value {
     json!({
         "metadata": {}, "status": "Failure", "message": format!("Internal error occurred: {reason}"),
         "reason": "InternalError", "details": {"causes": [{"message": reason}]}, "code": 500,
@@ -102,29 +105,29 @@ mod tests {
     fn the_oldest_protocol_gets_errors_as_text_and_nothing_on_success() {
         let succeeded = r#"{"metadata":{},"status":"Success"}"#;
         let failed = br#"{"status":"Failure","message":"command terminated with non-zero exit code: 3"}"#;
-        for version in ["", "channel.k8s.io", "base64.channel.k8s.io"].map(Version::of) {
+        for version in ["", "channel.k8s.io", "base64.channel.k8s.io"].map(Version::from_protocol) {
             assert_eq!(version.exited(succeeded.as_bytes()), "");
             assert_eq!(version.exited(failed), "command terminated with non-zero exit code: 3");
             assert_eq!(version.failed("EOF"), "Internal error occurred: EOF");
         }
-        assert_eq!(Version::of("v4.base64.channel.k8s.io").exited(succeeded.as_bytes()), succeeded);
+        assert_eq!(Version::from_protocol("v4.base64.channel.k8s.io").exited(succeeded.as_bytes()), succeeded);
     }
 
     #[test]
     fn an_exit_code_is_translated() {
-        assert_eq!(of_runtime(b"")["status"], "Success");
-        assert_eq!(of_runtime(br#"{"metadata":{},"status":"Success"}"#), success());
+        assert_eq!(translate_or_error(b"")["status"], "Success");
+        assert_eq!(translate_or_error(br#"{"metadata":{},"status":"Success"}"#), success());
         let failed = json!({"status": "Failure", "message": "command terminated with non-zero exit code: 3",
             "reason": "NonZeroExitCode", "details": {"causes": [{"reason": "ExitCode", "message": "3"}]}});
-        let translated = of_runtime(failed.to_string().as_bytes());
+        let translated = translate_or_error(failed.to_string().as_bytes());
         assert_eq!(translated["reason"], "NonZeroExitCode");
         assert_eq!(translated["details"]["causes"][0], json!({"reason": "ExitCode", "message": "3"}));
     }
 
     #[test]
-    fn a_command_that_never_ran_is_an_internal_error_of_an_internal_error() {
-        let runtime = internal("error executing command in container: no such file");
-        let translated = of_runtime(runtime.to_string().as_bytes());
+    fn failure_to_start_is_a_nested_internal_error() {
+        let runtime = internal_error("error executing command in container: no such file");
+        let translated = translate_or_error(runtime.to_string().as_bytes());
         let message =
             "Internal error occurred: Internal error occurred: error executing command in container: no such file";
         assert_eq!((translated["message"].as_str(), translated["code"].as_u64()), (Some(message), Some(500)));
@@ -141,7 +144,7 @@ mod tests {
                 "error stream protocol error: no ExitCode cause given",
             ),
         ] {
-            let translated = of_runtime(payload.as_bytes());
+            let translated = translate_or_error(payload.as_bytes());
             let message = translated["message"].as_str().unwrap();
             assert!(message.starts_with(&format!("Internal error occurred: {reason}")), "{message}");
         }

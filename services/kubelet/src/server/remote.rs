@@ -1,6 +1,6 @@
 //! exec, attach and port-forward: from a client's WebSocket to the runtime's SPDY streams.
 //!
-//! SPDY clients (kubectl before 1.31, API servers before 1.36) are proxied to the runtime: see [`pass`].
+//! SPDY clients (kubectl before 1.31, API servers before 1.36) are proxied to the runtime: see [`proxy_spdy`].
 
 use super::bridge::{self, Channels, Client};
 use super::outcome::Version;
@@ -10,48 +10,48 @@ use crate::cri::Cri;
 use actix_web::http::header::SEC_WEBSOCKET_PROTOCOL;
 use actix_web::{HttpRequest, HttpResponse, web};
 use actix_ws::{AggregatedMessageStream, Session};
-use trireme_https::{Pace, Upgrade, follow};
+use trireme_https::{BandwidthLimit, Upgrade, relay};
 use trireme_proto::runtime::v1 as pb;
 
 /// The WebSocket protocols of clients, newest first.
-const REMOTE: [&str; 5] =
+const EXEC_PROTOCOLS: [&str; 5] =
     ["v5.channel.k8s.io", "v4.channel.k8s.io", "v4.base64.channel.k8s.io", "channel.k8s.io", "base64.channel.k8s.io"];
-const FORWARD: [&str; 3] = ["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"];
+const FORWARD_PROTOCOLS: [&str; 3] = ["SPDY/3.1+portforward.k8s.io", "v4.channel.k8s.io", "v4.base64.channel.k8s.io"];
 /// The port-forward protocol spoken with the runtime.
-const RUNTIME_FORWARD: [&str; 1] = ["portforward.k8s.io"];
+const RUNTIME_FORWARD_PROTOCOLS: [&str; 1] = ["portforward.k8s.io"];
 /// The size limit of a client's message.
-const MESSAGE: usize = 32 << 20;
+const MAX_MESSAGE_BYTES: usize = 32 << 20;
 
 /// The options of an exec or attach request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-struct Wanted {
+struct StreamOptions {
     command: Vec<String>,
     channels: Channels,
 }
 
-impl Wanted {
-    /// Reads a query: of the kubelet's API (`input=1`), or of the API server's (`stdin=true`).
-    fn of(query: &str) -> Self {
-        let mut wanted = Self::default();
-        let channels = &mut wanted.channels;
+impl StreamOptions {
+    /// Parses a query in the kubelet's form (`input=1`) or the API server's (`stdin=true`).
+    fn from_query(query: &str) -> Self {
+        let mut options = Self::default();
+        let channels = &mut options.channels;
         for (name, value) in url::form_urlencoded::parse(query.as_bytes()) {
-            let yes = matches!(&*value, "1" | "true");
+            let enabled = matches!(&*value, "1" | "true");
             match &*name {
-                "command" => wanted.command.push(value.into_owned()),
-                "input" | "stdin" => channels.stdin = yes,
-                "output" | "stdout" => channels.stdout = yes,
-                "error" | "stderr" => channels.stderr = yes,
-                "tty" => channels.tty = yes,
+                "command" => options.command.push(value.into_owned()),
+                "input" | "stdin" => channels.stdin = enabled,
+                "output" | "stdout" => channels.stdout = enabled,
+                "error" | "stderr" => channels.stderr = enabled,
+                "tty" => channels.tty = enabled,
                 _ => {}
             }
         }
         // A terminal has one output.
         channels.stderr &= !channels.tty;
-        wanted
+        options
     }
 }
 
-fn problem(code: u16, text: impl Into<String>) -> HttpResponse {
+fn error_response(code: u16, text: impl Into<String>) -> HttpResponse {
     let code =
         actix_web::http::StatusCode::from_u16(code).unwrap_or(actix_web::http::StatusCode::INTERNAL_SERVER_ERROR);
     HttpResponse::build(code).content_type("text/plain; charset=utf-8").body(text.into())
@@ -59,49 +59,52 @@ fn problem(code: u16, text: impl Into<String>) -> HttpResponse {
 
 /// The response to a request without an upgrade.
 fn no_upgrade() -> HttpResponse {
-    problem(500, "Upgrade request required")
+    error_response(500, "Upgrade request required")
 }
 
 /// Passes a SPDY connection through to the runtime, which negotiates the protocol with the client.
-pub(super) async fn pass(request: &HttpRequest, body: web::Payload, url: &str) -> HttpResponse {
+pub(super) async fn proxy_spdy(request: &HttpRequest, body: web::Payload, url: &str) -> HttpResponse {
     let response = match runtime::request_upgrade(url, Upgrade::Spdy.headers_of(request)).await {
         Ok(response) if response.status() == http::StatusCode::SWITCHING_PROTOCOLS => {
-            relay::join(response, body).await.map_err(trireme_https::Error::Lost)
+            relay::splice(response, body).await.map_err(trireme_https::Error::Lost)
         }
-        Ok(denial) => follow(denial, body, Pace::default()).await,
-        Err(error) => return problem(500, error.to_string()),
+        Ok(rejection) => relay(rejection, body, BandwidthLimit::default()).await,
+        Err(error) => return error_response(500, error.to_string()),
     };
-    response.unwrap_or_else(|error| problem(500, error.to_string()))
+    response.unwrap_or_else(|error| error_response(500, error.to_string()))
 }
 
 /// Negotiates the subprotocol: the client's first supported one, or none if it offered none. As in Go's server, a
 /// client with only unknown ones gets a bare 403.
-fn agreed(request: &HttpRequest, known: &[&str]) -> Result<String, HttpResponse> {
+fn negotiate(request: &HttpRequest, supported: &[&str]) -> Result<String, HttpResponse> {
     let offered = request.headers().get_all(SEC_WEBSOCKET_PROTOCOL).filter_map(|value| value.to_str().ok());
     let mut offered =
-        offered.flat_map(|value| value.split(',')).map(str::trim).filter(|one| !one.is_empty()).peekable();
+        offered.flat_map(|value| value.split(',')).map(str::trim).filter(|protocol| !protocol.is_empty()).peekable();
     if offered.peek().is_none() {
         return Ok(String::new());
     }
-    offered.find(|one| known.contains(one)).map(str::to_owned).ok_or_else(|| HttpResponse::Forbidden().finish())
+    offered
+        .find(|protocol| supported.contains(protocol))
+        .map(str::to_owned)
+        .ok_or_else(|| HttpResponse::Forbidden().finish())
 }
 
 /// Rejects an exec or attach without streams, before the Pod is looked up. As upstream, the runtime validates the
 /// command.
 pub(super) fn check(request: &HttpRequest) -> Result<(), HttpResponse> {
-    if Wanted::of(request.query_string()).channels.any() {
+    if StreamOptions::from_query(request.query_string()).channels.any() {
         return Ok(());
     }
-    Err(problem(400, "you must specify at least 1 of stdin, stdout, stderr"))
+    Err(error_response(400, "you must specify at least 1 of stdin, stdout, stderr"))
 }
 
-/// Rejects a WebSocket port-forward that names no ports. SPDY names them later, also in a tunnel.
+/// Rejects a WebSocket port-forward without ports. SPDY clients, tunneled or not, specify their ports later.
 pub(super) fn check_ports(request: &HttpRequest) -> Result<(), HttpResponse> {
-    let tunnels = agreed(request, &FORWARD).is_ok_and(|protocol| is_tunnel(&protocol));
-    if tunnels || Upgrade::asked(request) != Some(Upgrade::WebSocket) {
+    let is_tunneled = negotiate(request, &FORWARD_PROTOCOLS).is_ok_and(|protocol| is_tunnel(&protocol));
+    if is_tunneled || Upgrade::requested(request) != Some(Upgrade::WebSocket) {
         return Ok(());
     }
-    ports(request.query_string()).map(drop).map_err(|reason| problem(400, reason))
+    parse_ports(request.query_string()).map(drop).map_err(|reason| error_response(400, reason))
 }
 
 fn is_tunnel(protocol: &str) -> bool {
@@ -109,13 +112,13 @@ fn is_tunnel(protocol: &str) -> bool {
 }
 
 /// Parses the ports of a query. Errors have upstream's messages.
-fn ports(query: &str) -> Result<Vec<u16>, String> {
+fn parse_ports(query: &str) -> Result<Vec<u16>, String> {
     let mut ports = Vec::new();
-    let mut named = url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "port").peekable();
-    if named.peek().is_none() {
+    let mut params = url::form_urlencoded::parse(query.as_bytes()).filter(|(name, _)| name == "port").peekable();
+    if params.peek().is_none() {
         return Err("query parameter \"port\" is required".into());
     }
-    for (_, list) in named {
+    for (_, list) in params {
         if list.is_empty() {
             return Err("query parameter \"port\" cannot be empty".into());
         }
@@ -141,16 +144,17 @@ fn ports(query: &str) -> Result<Vec<u16>, String> {
 fn accept(
     request: &HttpRequest,
     body: web::Payload,
-    known: &[&str],
+    supported: &[&str],
 ) -> Result<(HttpResponse, Session, AggregatedMessageStream), actix_web::Error> {
-    let (response, session, messages) = actix_ws::handle_with_protocols(request, body, known)?;
-    let messages = messages.max_frame_size(MESSAGE).aggregate_continuations().max_continuation_size(MESSAGE);
+    let (response, session, messages) = actix_ws::handle_with_protocols(request, body, supported)?;
+    let messages =
+        messages.max_frame_size(MAX_MESSAGE_BYTES).aggregate_continuations().max_continuation_size(MAX_MESSAGE_BYTES);
     Ok((response, session, messages))
 }
 
 /// Runs a command in a container.
 pub(super) async fn exec(cri: &Cri, request: &HttpRequest, body: web::Payload, id: String) -> HttpResponse {
-    let Wanted { command, channels } = Wanted::of(request.query_string());
+    let StreamOptions { command, channels } = StreamOptions::from_query(request.query_string());
     let call = pb::ExecRequest {
         container_id: id,
         cmd: command,
@@ -161,11 +165,11 @@ pub(super) async fn exec(cri: &Cri, request: &HttpRequest, body: web::Payload, i
     };
     match cri.exec(call).await {
         Ok(url) => stream(request, body, url, channels).await,
-        Err(error) => problem(500, error.to_string()),
+        Err(error) => error_response(500, error.to_string()),
     }
 }
 
-/// Connects to a container's own process.
+/// Attaches to a container's main process.
 pub(super) async fn attach(
     cri: &Cri,
     request: &HttpRequest,
@@ -173,7 +177,7 @@ pub(super) async fn attach(
     id: String,
     tty: bool,
 ) -> HttpResponse {
-    let mut channels = Wanted::of(request.query_string()).channels;
+    let mut channels = StreamOptions::from_query(request.query_string()).channels;
     channels.tty = tty;
     channels.stderr &= !tty;
     let call = pb::AttachRequest {
@@ -185,65 +189,70 @@ pub(super) async fn attach(
     };
     match cri.attach(call).await {
         Ok(url) => stream(request, body, url, channels).await,
-        Err(error) => problem(500, error.to_string()),
+        Err(error) => error_response(500, error.to_string()),
     }
 }
 
 /// Upgrades to WebSocket before connecting to the runtime, so that the client gets failures on its error channel.
 async fn stream(request: &HttpRequest, body: web::Payload, url: String, channels: Channels) -> HttpResponse {
-    match Upgrade::asked(request) {
+    match Upgrade::requested(request) {
         Some(Upgrade::WebSocket) => {}
-        Some(Upgrade::Spdy) => return pass(request, body, &url).await,
+        Some(Upgrade::Spdy) => return proxy_spdy(request, body, &url).await,
         None => return no_upgrade(),
     }
-    let protocol = match agreed(request, &REMOTE) {
+    let protocol = match negotiate(request, &EXEC_PROTOCOLS) {
         Ok(protocol) => protocol,
         Err(rejected) => return rejected,
     };
-    let (response, session, messages) = match accept(request, body, &REMOTE) {
+    let (response, session, messages) = match accept(request, body, &EXEC_PROTOCOLS) {
         Ok(accepted) => accepted,
-        Err(error) => return problem(400, format!("websocket: {error}")),
+        Err(error) => return error_response(400, format!("websocket: {error}")),
     };
-    let client = Client { session, messages, codec: Codec::of(&protocol), version: Version::of(&protocol) };
+    let client = Client {
+        session,
+        messages,
+        codec: Codec::from_protocol(&protocol),
+        version: Version::from_protocol(&protocol),
+    };
     actix_web::rt::spawn(bridge::run(client, url, channels));
     response
 }
 
-/// Connections to ports of a Pod.
+/// Forwards connections to ports of a Pod.
 pub(super) async fn port_forward(
     cri: &Cri,
     request: &HttpRequest,
     body: web::Payload,
     sandbox: String,
 ) -> HttpResponse {
-    let Some(upgrade) = Upgrade::asked(request) else { return no_upgrade() };
-    let protocol = match agreed(request, &FORWARD) {
+    let Some(upgrade) = Upgrade::requested(request) else { return no_upgrade() };
+    let protocol = match negotiate(request, &FORWARD_PROTOCOLS) {
         Ok(protocol) => protocol,
         Err(rejected) => return rejected,
     };
     // With SPDY the ports are optional, and only a hint to the runtime.
-    let ports = ports(request.query_string()).unwrap_or_default();
+    let ports = parse_ports(request.query_string()).unwrap_or_default();
     let call =
         pb::PortForwardRequest { pod_sandbox_id: sandbox, port: ports.iter().map(|port| i32::from(*port)).collect() };
     let url = match cri.port_forward(call).await {
         Ok(url) => url,
-        Err(error) => return problem(500, error.to_string()),
+        Err(error) => return error_response(500, error.to_string()),
     };
     if upgrade == Upgrade::Spdy {
-        return pass(request, body, &url).await;
+        return proxy_spdy(request, body, &url).await;
     }
-    let wire = match runtime::connect(&url, &RUNTIME_FORWARD).await {
-        Ok(wire) => wire,
-        Err(error) => return problem(500, error.to_string()),
+    let conn = match runtime::connect(&url, &RUNTIME_FORWARD_PROTOCOLS).await {
+        Ok(conn) => conn,
+        Err(error) => return error_response(500, error.to_string()),
     };
-    let (response, session, messages) = match accept(request, body, &FORWARD) {
+    let (response, session, messages) = match accept(request, body, &FORWARD_PROTOCOLS) {
         Ok(accepted) => accepted,
-        Err(error) => return problem(400, format!("websocket: {error}")),
+        Err(error) => return error_response(400, format!("websocket: {error}")),
     };
     if is_tunnel(&protocol) {
-        actix_web::rt::spawn(forward::tunnel(session, messages, wire));
+        actix_web::rt::spawn(forward::tunnel(session, messages, conn));
     } else {
-        actix_web::rt::spawn(forward::channels(session, messages, Codec::of(&protocol), wire, ports));
+        actix_web::rt::spawn(forward::relay_channels(session, messages, Codec::from_protocol(&protocol), conn, ports));
     }
     response
 }
@@ -253,18 +262,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queries_of_both_kinds() {
-        let kubelet = Wanted::of("command=sh&command=-c&input=1&output=1&error=1&tty=1");
+    fn parses_kubelet_and_api_server_queries() {
+        let kubelet = StreamOptions::from_query("command=sh&command=-c&input=1&output=1&error=1&tty=1");
         assert_eq!(kubelet.command, ["sh", "-c"]);
         let all = Channels { stdin: true, stdout: true, stderr: true, tty: true };
         assert_eq!(kubelet.channels, Channels { stderr: false, ..all }, "a terminal has one output");
-        let api = Wanted::of("stdin=true&stdout=true&stderr=true");
+        let api = StreamOptions::from_query("stdin=true&stdout=true&stderr=true");
         assert_eq!(api.channels, Channels { tty: false, ..all });
     }
 
     #[test]
-    fn ports_of_a_query() {
-        assert_eq!(ports("port=80,81&port=5"), Ok(vec![80, 81, 5]));
+    fn parses_ports() {
+        assert_eq!(parse_ports("port=80,81&port=5"), Ok(vec![80, 81, 5]));
         let invalid = [
             ("", "query parameter \"port\" is required"),
             ("port=", "query parameter \"port\" cannot be empty"),
@@ -276,11 +285,11 @@ mod tests {
             ),
         ];
         for (query, reason) in invalid {
-            assert_eq!(ports(query), Err(reason.to_owned()));
+            assert_eq!(parse_ports(query), Err(reason.to_owned()));
         }
     }
 
-    fn offering(protocols: &[&str]) -> HttpRequest {
+    fn request_with_protocols(protocols: &[&str]) -> HttpRequest {
         let mut request = actix_web::test::TestRequest::default();
         for protocol in protocols {
             request = request.append_header((SEC_WEBSOCKET_PROTOCOL, *protocol));
@@ -290,12 +299,14 @@ mod tests {
 
     #[test]
     fn unknown_subprotocols_are_forbidden() {
-        let agreed = |protocols: &[&str]| agreed(&offering(protocols), &REMOTE).map_err(|response| response.status());
-        assert_eq!(agreed(&[]), Ok(String::new()), "the protocol without a name is upstream's too");
-        assert_eq!(agreed(&["foo, v4.channel.k8s.io", "v5.channel.k8s.io"]), Ok("v4.channel.k8s.io".into()));
-        assert_eq!(agreed(&["base64.channel.k8s.io"]), Ok("base64.channel.k8s.io".into()));
+        let negotiate = |protocols: &[&str]| {
+            negotiate(&request_with_protocols(protocols), &EXEC_PROTOCOLS).map_err(|response| response.status())
+        };
+        assert_eq!(negotiate(&[]), Ok(String::new()), "upstream also accepts the empty subprotocol");
+        assert_eq!(negotiate(&["foo, v4.channel.k8s.io", "v5.channel.k8s.io"]), Ok("v4.channel.k8s.io".into()));
+        assert_eq!(negotiate(&["base64.channel.k8s.io"]), Ok("base64.channel.k8s.io".into()));
         for unknown in ["foo", "foo, bar", "V4.channel.k8s.io"] {
-            assert_eq!(agreed(&[unknown]), Err(actix_web::http::StatusCode::FORBIDDEN), "{unknown}");
+            assert_eq!(negotiate(&[unknown]), Err(actix_web::http::StatusCode::FORBIDDEN), "{unknown}");
         }
     }
 

@@ -12,32 +12,32 @@ use tokio::net::TcpStream;
 use trireme_https::{PROTOCOL_VERSION, Upgrade};
 
 /// A connection on which the runtime speaks SPDY.
-pub(super) type Wire = TokioIo<Upgraded>;
+pub(super) type SpdyConnection = TokioIo<Upgraded>;
 
-/// Requests an upgrade to SPDY at a streaming URL of the runtime. The response may be a refusal.
+/// Requests an upgrade to SPDY at a streaming URL of the runtime. The response may be a rejection.
 pub(super) async fn request_upgrade(url: &str, headers: HeaderMap) -> Result<Response<Incoming>> {
-    let parsed = url::Url::parse(url).map_err(|error| failed(format!("{url}: {error}")))?;
+    let parsed = url::Url::parse(url).map_err(|error| streaming_error(format!("{url}: {error}")))?;
     if parsed.scheme() != "http" {
-        return Err(failed(format!("{} is not supported; disable enable_tls_streaming", parsed.scheme())));
+        return Err(streaming_error(format!("{} is not supported; disable enable_tls_streaming", parsed.scheme())));
     }
     let host = parsed.host_str().unwrap_or("127.0.0.1").trim_matches(['[', ']']);
     let port = parsed.port_or_known_default().unwrap_or(80);
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.method_mut() = Upgrade::Spdy.method();
-    *request.uri_mut() = parsed[url::Position::BeforePath..].parse().map_err(failed)?;
+    *request.uri_mut() = parsed[url::Position::BeforePath..].parse().map_err(streaming_error)?;
     *request.headers_mut() = headers;
     let authority = &parsed[url::Position::BeforeHost..url::Position::AfterPort];
-    request.headers_mut().insert(http::header::HOST, authority.parse().map_err(failed)?);
-    let stream = TcpStream::connect((host, port)).await.map_err(failed)?;
-    stream.set_nodelay(true).map_err(failed)?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
+    request.headers_mut().insert(http::header::HOST, authority.parse().map_err(streaming_error)?);
+    let stream = TcpStream::connect((host, port)).await.map_err(streaming_error)?;
+    stream.set_nodelay(true).map_err(streaming_error)?;
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(streaming_error)?;
     // Completes when the runtime rejects the upgrade or hands over the connection.
     tokio::spawn(connection.with_upgrades());
-    sender.send_request(request).await.map_err(failed)
+    sender.send_request(request).await.map_err(streaming_error)
 }
 
 /// A connection that speaks one of these protocols over SPDY.
-pub(super) async fn connect(url: &str, protocols: &[&'static str]) -> Result<Wire> {
+pub(super) async fn connect(url: &str, protocols: &[&'static str]) -> Result<SpdyConnection> {
     let mut headers = Upgrade::Spdy.headers();
     for protocol in protocols {
         headers.append(PROTOCOL_VERSION, HeaderValue::from_static(protocol));
@@ -45,18 +45,18 @@ pub(super) async fn connect(url: &str, protocols: &[&'static str]) -> Result<Wir
     let mut response = request_upgrade(url, headers).await?;
     if response.status() != StatusCode::SWITCHING_PROTOCOLS {
         let status = response.status();
-        let body = response.into_body().collect().await.map_err(failed)?.to_bytes();
-        return Err(failed(format!("{status} {}", String::from_utf8_lossy(&body))));
+        let body = response.into_body().collect().await.map_err(streaming_error)?.to_bytes();
+        return Err(streaming_error(format!("{status} {}", String::from_utf8_lossy(&body))));
     }
-    let agreed = response.headers().get(PROTOCOL_VERSION).and_then(|value| value.to_str().ok());
+    let negotiated = response.headers().get(PROTOCOL_VERSION).and_then(|value| value.to_str().ok());
     // A server that names no protocol predates negotiation.
-    if let Some(agreed) = agreed.filter(|agreed| !protocols.contains(agreed)) {
-        return Err(failed(format!("negotiated protocol {agreed}, expected {}", protocols.join(" or "))));
+    if let Some(negotiated) = negotiated.filter(|negotiated| !protocols.contains(negotiated)) {
+        return Err(streaming_error(format!("negotiated protocol {negotiated}, expected {}", protocols.join(" or "))));
     }
-    hyper::upgrade::on(&mut response).await.map(TokioIo::new).map_err(failed)
+    hyper::upgrade::on(&mut response).await.map(TokioIo::new).map_err(streaming_error)
 }
 
-fn failed(reason: impl std::fmt::Display) -> Error {
+fn streaming_error(reason: impl std::fmt::Display) -> Error {
     Error::Pod(format!("the runtime's streaming server: {reason}"))
 }
 
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     /// Reads an HTTP head from a connection.
-    async fn head(stream: &mut TcpStream) -> String {
+    async fn read_head(stream: &mut TcpStream) -> String {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
             head.push(stream.read_u8().await.unwrap());
@@ -79,9 +79,9 @@ mod tests {
     }
 
     /// A fake runtime that accepts one connection and sends `response`. Returns the request head and the connection.
-    async fn runtime(listener: TcpListener, response: &str) -> (String, TcpStream) {
+    async fn fake_runtime(listener: TcpListener, response: &str) -> (String, TcpStream) {
         let (mut stream, _) = listener.accept().await.unwrap();
-        let received = head(&mut stream).await;
+        let received = read_head(&mut stream).await;
         stream.write_all(response.as_bytes()).await.unwrap();
         (received, stream)
     }
@@ -90,7 +90,7 @@ mod tests {
                             X-Stream-Protocol-Version: v4.channel.k8s.io\r\n\r\n";
 
     #[tokio::test]
-    async fn the_runtime_may_refuse_an_upgrade() {
+    async fn runtime_may_reject_an_upgrade() {
         for (response, expected) in [
             (SWITCHED, None),
             ("HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: SPDY/3.1\r\n\r\n", None),
@@ -103,7 +103,7 @@ mod tests {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}/exec/token", listener.local_addr().unwrap());
             let (connected, (received, _stream)) =
-                tokio::join!(connect(&url, &["v4.channel.k8s.io"]), runtime(listener, response));
+                tokio::join!(connect(&url, &["v4.channel.k8s.io"]), fake_runtime(listener, response));
             let received = received.to_lowercase();
             assert!(received.starts_with("post /exec/token http/1.1\r\n"), "{received}");
             for header in ["upgrade: spdy/3.1", "connection: upgrade", "x-stream-protocol-version: v4.channel.k8s.io"] {
@@ -115,14 +115,14 @@ mod tests {
     }
 
     #[test]
-    fn a_client_and_the_runtime_speak_with_each_other() {
+    fn relays_bytes_between_client_and_runtime() {
         System::new().block_on(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}/exec/token", listener.local_addr().unwrap());
             // SPDY upgrades are not detected without TLS, so the client requests a WebSocket. The relayed bytes are the
             // same.
             let handler = async |url: web::Data<String>, http: HttpRequest, body: web::Payload| {
-                crate::server::remote::pass(&http, body, &url).await
+                crate::server::remote::proxy_spdy(&http, body, &url).await
             };
             let url = web::Data::new(url);
             let server = HttpServer::new(move || App::new().app_data(url.clone()).default_service(web::to(handler)))
@@ -136,14 +136,14 @@ mod tests {
             actix_web::rt::spawn(server);
 
             let mut client = TcpStream::connect(address).await.unwrap();
-            let received = "POST / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
+            let request = "POST / HTTP/1.1\r\nHost: a\r\nConnection: Upgrade\r\nUpgrade: websocket\r\n\
                          X-Stream-Protocol-Version: v4.channel.k8s.io\r\nX-Stream-Protocol-Version: v3.channel.k8s.io\r\n\r\n";
-            client.write_all(received.as_bytes()).await.unwrap();
-            let (received, mut runtime) = runtime(listener, SWITCHED).await;
+            client.write_all(request.as_bytes()).await.unwrap();
+            let (received, mut runtime) = fake_runtime(listener, SWITCHED).await;
             let received = received.to_lowercase();
             assert!(received.contains("upgrade: spdy/3.1\r\n"), "{received}");
             assert!(received.contains("v4.channel.k8s.io") && received.contains("v3.channel.k8s.io"), "{received}");
-            let response_head = head(&mut client).await.to_lowercase();
+            let response_head = read_head(&mut client).await.to_lowercase();
             assert!(response_head.starts_with("http/1.1 101 "), "{response_head}");
             for header in ["upgrade: spdy/3.1", "x-stream-protocol-version: v4.channel.k8s.io"] {
                 assert!(response_head.contains(&format!("\r\n{header}\r\n")), "{header}: {response_head}");

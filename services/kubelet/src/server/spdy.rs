@@ -4,7 +4,7 @@
 //! Outgoing headers use zlib's stored blocks and incoming headers are not read, so the protocol's dictionary is not
 //! needed.
 
-use super::runtime::Wire;
+use super::runtime::SpdyConnection;
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, ReadHalf, WriteHalf};
 
@@ -14,14 +14,14 @@ const SYN_STREAM: u16 = 1;
 const RST_STREAM: u16 = 3;
 const PING: u16 = 6;
 const GOAWAY: u16 = 7;
-/// The most data in an outgoing frame. The format allows 2^24 - 1 bytes.
-const FRAME: usize = 32 << 10;
-const HEADER: usize = 8;
+/// The maximum data length of an outgoing frame. The format allows 2^24 - 1 bytes.
+const MAX_FRAME_DATA: usize = 32 << 10;
+const HEADER_LEN: usize = 8;
 
 /// The two halves of a session.
-pub(super) fn session(wire: Wire) -> (Frames, Streams) {
-    let (read, write) = tokio::io::split(wire);
-    (Frames { read, buffer: BytesMut::new() }, Streams { write, next: 1, headers_started: false })
+pub(super) fn session(conn: SpdyConnection) -> (Frames, Streams) {
+    let (read, write) = tokio::io::split(conn);
+    (Frames { read, buffer: BytesMut::new() }, Streams { write, next_id: 1, headers_started: false })
 }
 
 /// An incoming frame.
@@ -45,7 +45,7 @@ pub(super) enum Frame {
 
 /// Reads frames.
 pub(super) struct Frames {
-    read: ReadHalf<Wire>,
+    read: ReadHalf<SpdyConnection>,
     buffer: BytesMut,
 }
 
@@ -65,8 +65,8 @@ impl Frames {
 
 /// Takes the first frame, with its header, off the buffer if it is complete.
 pub(super) fn split_frame(buffer: &mut BytesMut) -> Option<Bytes> {
-    let header = buffer.get(..HEADER)?;
-    let length = HEADER + u32::from_be_bytes([0, header[5], header[6], header[7]]) as usize;
+    let header = buffer.get(..HEADER_LEN)?;
+    let length = HEADER_LEN + u32::from_be_bytes([0, header[5], header[6], header[7]]) as usize;
     (buffer.len() >= length).then(|| buffer.split_to(length).freeze())
 }
 
@@ -82,7 +82,7 @@ fn parse(buffer: &mut BytesMut) -> Option<Frame> {
     if word & 0x8000_0000 == 0 {
         return Some(Frame::Data { stream: word, data: payload, fin: flags & FIN != 0 });
     }
-    let number = || payload.get(..4).map(|four| u32::from_be_bytes([four[0] & 0x7f, four[1], four[2], four[3]]));
+    let number = || payload.get(..4).map(|bytes| u32::from_be_bytes([bytes[0] & 0x7f, bytes[1], bytes[2], bytes[3]]));
     let frame = match (word & 0xffff) as u16 {
         RST_STREAM => number().map(|stream| Frame::Reset { stream }),
         PING => number().map(|id| Frame::Ping { id }),
@@ -94,16 +94,16 @@ fn parse(buffer: &mut BytesMut) -> Option<Frame> {
 
 /// Opens streams and writes to them.
 pub(super) struct Streams {
-    write: WriteHalf<Wire>,
-    next: u32,
+    write: WriteHalf<SpdyConnection>,
+    next_id: u32,
     headers_started: bool,
 }
 
 impl Streams {
     /// Opens a stream with these headers (names in lower case).
     pub(super) async fn open(&mut self, headers: &[(&str, &str)]) -> std::io::Result<u32> {
-        let id = self.next;
-        self.next += 2;
+        let id = self.next_id;
+        self.next_id += 2;
         let block = self.header_block(headers);
         let mut frame = BytesMut::new();
         frame.put_u16(CONTROL);
@@ -119,12 +119,12 @@ impl Streams {
 
     /// One stored zlib block with the headers, then an empty one, which flushes the peer's decompressor.
     fn header_block(&mut self, headers: &[(&str, &str)]) -> Vec<u8> {
-        let mut plain = Vec::new();
-        plain.put_u32(headers.len() as u32);
+        let mut uncompressed = Vec::new();
+        uncompressed.put_u32(headers.len() as u32);
         for (name, value) in headers {
             for text in [name, value] {
-                plain.put_u32(text.len() as u32);
-                plain.put_slice(text.as_bytes());
+                uncompressed.put_u32(text.len() as u32);
+                uncompressed.put_slice(text.as_bytes());
             }
         }
         let mut block = Vec::new();
@@ -132,7 +132,7 @@ impl Streams {
             block.put_slice(&[0x78, 0x01]);
             self.headers_started = true;
         }
-        for part in [plain.as_slice(), &[]] {
+        for part in [uncompressed.as_slice(), &[]] {
             let length = part.len() as u16;
             block.put_u8(0);
             block.put_u16_le(length);
@@ -144,7 +144,7 @@ impl Streams {
 
     /// Writes to a stream; `fin` ends our side of it.
     pub(super) async fn data(&mut self, stream: u32, data: &[u8], fin: bool) -> std::io::Result<()> {
-        let mut chunks = data.chunks(FRAME).peekable();
+        let mut chunks = data.chunks(MAX_FRAME_DATA).peekable();
         if data.is_empty() {
             return self.frame(stream, &[], fin).await;
         }
@@ -162,7 +162,7 @@ impl Streams {
         self.write.write_all(&frame).await
     }
 
-    /// Answers a ping.
+    /// Replies to a ping.
     pub(super) async fn pong(&mut self, id: u32) -> std::io::Result<()> {
         let mut frame = BytesMut::new();
         frame.put_u16(CONTROL);
@@ -184,11 +184,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames() {
+    fn parses_frames() {
         let mut buffer = BytesMut::from(&[0, 0, 0, 5, 1, 0, 0, 2, b'h', b'i', 0x80][..]);
         let data = Frame::Data { stream: 5, data: Bytes::from_static(b"hi"), fin: true };
         assert_eq!(parse(&mut buffer), Some(data));
-        assert_eq!(parse(&mut buffer), None, "the rest is not there yet");
+        assert_eq!(parse(&mut buffer), None, "the next frame is incomplete");
         let mut ping = BytesMut::from(&[0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 9][..]);
         assert_eq!(parse(&mut ping), Some(Frame::Ping { id: 9 }));
         let mut long = BytesMut::from(&[0, 0, 0, 1, 0, 0xff, 0xff, 0xff][..]);

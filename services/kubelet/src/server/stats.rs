@@ -8,8 +8,8 @@ use actix_web::{HttpRequest, HttpResponse};
 
 pub(super) async fn summary(state: &State, request: &HttpRequest) -> HttpResponse {
     let mut query = url::form_urlencoded::parse(request.query_string().as_bytes());
-    let is_brief = query.any(|(name, value)| name == "only_cpu_and_memory" && value == "true");
-    let detail = if is_brief { Detail::CpuAndMemory } else { Detail::Everything };
+    let only_cpu_and_memory = query.any(|(name, value)| name == "only_cpu_and_memory" && value == "true");
+    let detail = if only_cpu_and_memory { Detail::CpuAndMemory } else { Detail::Everything };
     match state.host.stats.snapshot_with_rates(detail).await {
         Ok(snapshot) => HttpResponse::Ok().json(Summary::from(snapshot)),
         Err(error) => text(500, error.to_string()),
@@ -18,10 +18,10 @@ pub(super) async fn summary(state: &State, request: &HttpRequest) -> HttpRespons
 
 /// The process's own metrics, and those of volumes.
 pub(super) async fn kubelet_metrics(state: &State) -> HttpResponse {
-    let own = trireme_service::pages::answer(&state.health, "/metrics", "").await.map(|page| page.body);
-    metrics(
-        Ok(own.unwrap_or_default() + &volume_metrics::render(&state.host.stats.volumes().await.unwrap_or_default())),
-    )
+    let process_metrics =
+        trireme_service::endpoints::handle(&state.health, "/metrics", "").await.map(|response| response.body);
+    metrics(Ok(process_metrics.unwrap_or_default()
+        + &volume_metrics::render(&state.host.stats.volumes().await.unwrap_or_default())))
 }
 
 /// `/metrics/<name>`.

@@ -1,4 +1,4 @@
-//! Kubernetes' subprotocols of WebSocket: each message begins with the number of its channel.
+//! Kubernetes' WebSocket subprotocols: each message begins with the number of its channel.
 
 use actix_ws::AggregatedMessage;
 use base64::Engine as _;
@@ -27,7 +27,7 @@ pub(super) enum Input {
     },
     /// The peer has closed the connection.
     Closed,
-    Nothing,
+    Ignored,
 }
 
 /// The channel that closes others.
@@ -35,7 +35,7 @@ const CLOSE: u8 = 255;
 
 impl Codec {
     /// The codec of a subprotocol.
-    pub(super) fn of(protocol: &str) -> Self {
+    pub(super) fn from_protocol(protocol: &str) -> Self {
         if protocol.contains("base64") { Self::Base64 } else { Self::Binary }
     }
 
@@ -45,18 +45,18 @@ impl Codec {
             AggregatedMessage::Binary(bytes) => bytes,
             AggregatedMessage::Text(text) => text.into_bytes(),
             AggregatedMessage::Close(_) => return Input::Closed,
-            AggregatedMessage::Ping(_) | AggregatedMessage::Pong(_) => return Input::Nothing,
+            AggregatedMessage::Ping(_) | AggregatedMessage::Pong(_) => return Input::Ignored,
         };
         match (self, bytes.first().copied()) {
-            (_, None) => Input::Nothing,
+            (_, None) => Input::Ignored,
             (Self::Binary, Some(CLOSE)) => {
-                bytes.get(1).map_or(Input::Nothing, |channel| Input::End { channel: *channel })
+                bytes.get(1).map_or(Input::Ignored, |channel| Input::End { channel: *channel })
             }
             (Self::Binary, Some(channel)) => Input::Data { channel, data: bytes.split_off(1) },
             (Self::Base64, Some(digit)) if digit.is_ascii_digit() => {
                 Input::Data { channel: digit - b'0', data: STANDARD.decode(&bytes[1..]).unwrap_or_default().into() }
             }
-            (Self::Base64, Some(_)) => Input::Nothing,
+            (Self::Base64, Some(_)) => Input::Ignored,
         }
     }
 
@@ -79,11 +79,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn channels() {
+    fn decodes_channels() {
         let binary = |bytes: &'static [u8]| Codec::Binary.decode(AggregatedMessage::Binary(Bytes::from_static(bytes)));
         assert_eq!(binary(b"\x00hi"), Input::Data { channel: 0, data: Bytes::from_static(b"hi") });
         assert_eq!(binary(b"\xff\x00"), Input::End { channel: 0 });
-        assert_eq!(binary(b""), Input::Nothing);
+        assert_eq!(binary(b""), Input::Ignored);
         let text = Codec::Binary.decode(AggregatedMessage::Text("\0hi".into()));
         assert_eq!(text, Input::Data { channel: 0, data: Bytes::from_static(b"hi") });
         let text = Codec::Base64.decode(AggregatedMessage::Text("0aGk=".into()));

@@ -59,7 +59,8 @@ impl Forwarder<'_> {
         }
     }
 
-    /// Sends the manager the Node to admit this Pod against. A rejection is final, so it never rests on a cached copy.
+    /// Sends the manager the Node to admit this Pod against. A rejection is final, so it is never based on a cached
+    /// copy.
     async fn refresh_node_for(&mut self, pod: &Pod) {
         let is_usable = |(node, read_at): &(Arc<Node>, Instant)| {
             read_at.elapsed() < NODE_MAX_AGE && !admission::node::needs_current_node(pod, node)

@@ -12,26 +12,26 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use trireme_service::actor::Address;
 
-const PERIOD: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-type Stamps = BTreeMap<PathBuf, (SystemTime, u64)>;
+type FileVersions = BTreeMap<PathBuf, (SystemTime, u64)>;
 
 /// Sends the static Pods to the manager whenever they change.
 pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut starts: StartCount) {
-    let mut last: Option<Stamps> = None;
-    let mut seen = BTreeMap::new();
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut last: Option<FileVersions> = None;
+    let mut first_seen = BTreeMap::new();
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
     loop {
         ticks.tick().await;
         let restarted = starts.has_changed().unwrap_or_default();
         starts.mark_unchanged();
-        let stamps = stamps(&path);
-        if last.as_ref() == Some(&stamps) && !restarted {
+        let versions = versions(&path);
+        if last.as_ref() == Some(&versions) && !restarted {
             continue;
         }
-        let pods = stamps
+        let pods = versions
             .keys()
-            .filter_map(|file| match read(file, &node, &mut seen) {
+            .filter_map(|file| match read(file, &node, &mut first_seen) {
                 Ok(pod) => Some(Arc::new(pod)),
                 Err(error) => {
                     tracing::error!(%error, file = %file.display(), "failed to load a static Pod manifest");
@@ -39,7 +39,7 @@ pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut 
                 }
             })
             .collect();
-        last = Some(stamps);
+        last = Some(versions);
         if let Err(error) = manager.send(FromFiles(pods)).await {
             tracing::error!(%error, "failed to send static Pods to the Pod manager");
             last = None;
@@ -47,7 +47,7 @@ pub async fn follow(path: PathBuf, node: String, manager: Address<Manager>, mut 
     }
 }
 
-fn stamps(path: &Path) -> Stamps {
+fn versions(path: &Path) -> FileVersions {
     let files: Vec<PathBuf> = match std::fs::read_dir(path) {
         Ok(entries) => entries.flatten().map(|entry| entry.path()).collect(),
         Err(_) => vec![path.to_owned()],
@@ -64,11 +64,11 @@ fn stamps(path: &Path) -> Stamps {
 }
 
 /// Reads a manifest as the Pod that runs on this node.
-fn read(file: &Path, node: &str, seen: &mut BTreeMap<String, Timestamp>) -> Result<Pod> {
+fn read(file: &Path, node: &str, first_seen: &mut BTreeMap<String, Timestamp>) -> Result<Pod> {
     let text = std::fs::read(file).map_err(|error| Error::io("read", file, error))?;
     let mut pod = manifest::decode(&text, file, node)?;
-    let seen = *seen.entry(view::uid(&pod).to_owned()).or_insert_with(Timestamp::now);
-    pod.metadata.annotations.get_or_insert_default().insert(view::CONFIG_SEEN.into(), seen.to_string());
+    let first_seen = *first_seen.entry(view::uid(&pod).to_owned()).or_insert_with(Timestamp::now);
+    pod.metadata.annotations.get_or_insert_default().insert(view::CONFIG_SEEN.into(), first_seen.to_string());
     Ok(pod)
 }
 
@@ -85,12 +85,12 @@ mod tests {
             "apiVersion: v1\nkind: Pod\nmetadata: {name: web}\nspec: {containers: [{name: c, image: i}]}\n",
         )
         .unwrap();
-        let mut seen = BTreeMap::new();
-        let pod = read(&file, "node1", &mut seen).unwrap();
+        let mut first_seen = BTreeMap::new();
+        let pod = read(&file, "node1", &mut first_seen).unwrap();
         assert_eq!((view::name(&pod), view::namespace(&pod)), ("web-node1", "default"));
         assert!(view::is_static(&pod));
         assert_eq!(view::uid(&pod).len(), 32);
-        assert_eq!(read(&file, "node1", &mut seen).unwrap(), pod, "the same file is the same Pod");
-        assert_eq!(stamps(dir.path()).len(), 1);
+        assert_eq!(read(&file, "node1", &mut first_seen).unwrap(), pod, "the same file is the same Pod");
+        assert_eq!(versions(dir.path()).len(), 1);
     }
 }

@@ -1,4 +1,4 @@
-//! From a manifest to the static Pod that runs on this node, by the API server's own decoding, defaults and validation.
+//! Converts a manifest to a static Pod of this node, with the API server's own decoding, defaulting and validation.
 //!
 //! A Pod that the API server would reject can have no mirror Pod, and would run unseen by kubectl.
 
@@ -124,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_change_of_meaning_changes_the_uid() {
+    fn uid_ignores_formatting_and_comments() {
         let uid = |text: &str| read(text).unwrap().metadata.uid;
         for suffix in ["# a comment\n", "---\n", "kind: Pod\n"] {
             assert_eq!(uid(&format!("{WEB}{suffix}")), uid(WEB), "{suffix}");

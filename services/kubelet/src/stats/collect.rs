@@ -1,4 +1,4 @@
-//! Takes a snapshot: the runtime lists what runs, and cgroups, `/proc` and the disk supply the numbers.
+//! Takes a snapshot: the runtime lists the running containers, and cgroups, `/proc` and the disk supply the numbers.
 
 use super::model::{ContainerStats, Filesystem, NodeStats, Pids, PodStats, Snapshot};
 use super::{disk, procfs};
@@ -53,12 +53,12 @@ struct RunningPod {
 }
 
 /// Measures everything but volumes and CPU rates, which need earlier measurements.
-pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, known: Identities) -> Result<Snapshot> {
-    let pods = running_pods(&sources.cri, &known).await?;
-    let local = sources.clone();
+pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, cached: Identities) -> Result<Snapshot> {
+    let pods = running_pods(&sources.cri, &cached).await?;
+    let task_sources = sources.clone();
     let mut snapshot = blocking::run(move || {
-        let pods = pods.into_iter().map(|pod| measure_pod(&local, pod, detail)).collect();
-        Ok(Snapshot { node: measure_node(&local, detail), pods })
+        let pods = pods.into_iter().map(|pod| measure_pod(&task_sources, pod, detail)).collect();
+        Ok(Snapshot { node: measure_node(&task_sources, detail), pods })
     })
     .await?;
     let lacks_cgroup = snapshot.pods.iter().flat_map(|pod| &pod.containers).any(|container| container.usage.is_none());
@@ -76,8 +76,8 @@ pub(super) async fn snapshot(sources: Arc<Sources>, detail: Detail, known: Ident
 
 /// Measures the node without its Pods, which is much cheaper.
 pub(super) async fn node(sources: Arc<Sources>) -> Result<NodeStats> {
-    let local = sources.clone();
-    let mut node = blocking::run(move || Ok(measure_node(&local, Detail::Everything))).await?;
+    let task_sources = sources.clone();
+    let mut node = blocking::run(move || Ok(measure_node(&task_sources, Detail::Everything))).await?;
     add_image_fs(&sources, &mut node).await;
     Ok(node)
 }
@@ -90,10 +90,10 @@ pub(crate) fn pids(cgroups: &Reader) -> Option<Pids> {
 }
 
 /// One Pod for each name, the newest, since metrics identify Pods by name.
-async fn running_pods(cri: &Cri, known: &Identities) -> Result<Vec<RunningPod>> {
+async fn running_pods(cri: &Cri, cached: &Identities) -> Result<Vec<RunningPod>> {
     let (mut sandboxes, containers) = tokio::try_join!(cri.list_pod_sandboxes(None), cri.list_containers(None))?;
     let running = containers.iter().filter(|container| container.state() == pb::ContainerState::ContainerRunning);
-    let described = try_join_all(running.map(|container| describe(cri, container, known))).await?;
+    let described = try_join_all(running.map(|container| describe(cri, container, cached))).await?;
     let mut by_sandbox: HashMap<&str, BTreeMap<String, ContainerStats>> = HashMap::new();
     for (sandbox, container) in described.into_iter().flatten() {
         by_sandbox.entry(sandbox).or_default().insert(container.name.clone(), container);
@@ -113,9 +113,9 @@ async fn running_pods(cri: &Cri, known: &Identities) -> Result<Vec<RunningPod>> 
 async fn describe<'a>(
     cri: &Cri,
     container: &'a pb::Container,
-    known: &Identities,
+    cached: &Identities,
 ) -> Result<Option<(&'a str, ContainerStats)>> {
-    let Identity { image, start_time } = match known.get(&container.id) {
+    let Identity { image, start_time } = match cached.get(&container.id) {
         Some(identity) => identity.clone(),
         None => {
             let Some(status) = cri.container_status(&container.id).await? else { return Ok(None) };
@@ -157,7 +157,7 @@ fn measure_pod(sources: &Sources, RunningPod { sandbox, mut containers }: Runnin
     if detail == Detail::Everything {
         let logs = sources.pod_log_dir.join(format!("{namespace}_{name}_{uid}"));
         for container in &mut containers {
-            container.logs = disk::tree(&logs.join(&container.name));
+            container.logs = disk::dir_usage(&logs.join(&container.name));
         }
         let mut ids = std::iter::once(&sandbox.id).chain(containers.iter().map(|container| &container.id));
         network = ids.find_map(|id| procfs::network(cgroups.any_process(&cgroup_of(id)?)?));
@@ -172,8 +172,8 @@ async fn add_image_fs(sources: &Sources, node: &mut NodeStats) {
     let mount_point = PathBuf::from(reported.fs_id.clone().unwrap_or_default().mountpoint);
     let root_dir = sources.root_dir.clone();
     let measure = move || Ok((disk::filesystem(&mount_point), disk::is_same_filesystem(&mount_point, &root_dir)));
-    if let Ok((Some(whole), is_shared)) = blocking::run(measure).await {
-        node.image_fs = Some(share_of(whole, &reported));
+    if let Ok((Some(fs), is_shared)) = blocking::run(measure).await {
+        node.image_fs = Some(with_reported_usage(fs, &reported));
         node.has_dedicated_image_fs = !is_shared;
     }
 }
@@ -191,7 +191,8 @@ fn add_runtime_stats(snapshot: &mut Snapshot, reported: &[pb::ContainerStats]) {
     let image_fs = snapshot.node.image_fs;
     for container in snapshot.pods.iter_mut().flat_map(|pod| &mut pod.containers) {
         let Some(stats) = by_id.get(container.id.as_str()) else { continue };
-        container.rootfs = image_fs.zip(stats.writable_layer.as_ref()).map(|(whole, layer)| share_of(whole, layer));
+        container.rootfs =
+            image_fs.zip(stats.writable_layer.as_ref()).map(|(fs, layer)| with_reported_usage(fs, layer));
         container.usage = container.usage.take().or_else(|| runtime_usage(&container.id, stats));
     }
 }
@@ -214,11 +215,11 @@ fn runtime_usage(id: &str, stats: &pb::ContainerStats) -> Option<Usage> {
     })
 }
 
-fn share_of(whole: Filesystem, reported: &pb::FilesystemUsage) -> Filesystem {
+fn with_reported_usage(fs: Filesystem, reported: &pb::FilesystemUsage) -> Filesystem {
     Filesystem {
         used_bytes: value(&reported.used_bytes).unwrap_or_default(),
         inodes_used: value(&reported.inodes_used).unwrap_or_default(),
-        ..whole
+        ..fs
     }
 }
 

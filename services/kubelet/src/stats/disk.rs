@@ -27,11 +27,11 @@ pub(super) fn is_same_filesystem(a: &Path, b: &Path) -> bool {
     device(a) == device(b)
 }
 
-/// The share that the tree at `path` takes, as `du -x` counts it.
-pub(super) fn tree(path: &Path) -> Option<Filesystem> {
-    const BLOCK: u64 = 512;
+/// The disk usage of the tree at `path`, as `du -x` counts it.
+pub(super) fn dir_usage(path: &Path) -> Option<Filesystem> {
+    const BLOCK_SIZE: u64 = 512;
     let root = std::fs::metadata(path).ok()?;
-    let mut usage = Filesystem { used_bytes: root.blocks() * BLOCK, inodes_used: 1, ..filesystem(path)? };
+    let mut usage = Filesystem { used_bytes: root.blocks() * BLOCK_SIZE, inodes_used: 1, ..filesystem(path)? };
     let mut hard_links = HashSet::new();
     let mut pending = vec![path.to_owned()];
     while let Some(dir) = pending.pop() {
@@ -42,7 +42,7 @@ pub(super) fn tree(path: &Path) -> Option<Filesystem> {
             } else if meta.nlink() > 1 && !hard_links.insert(meta.ino()) {
                 continue;
             }
-            usage.used_bytes += meta.blocks() * BLOCK;
+            usage.used_bytes += meta.blocks() * BLOCK_SIZE;
             usage.inodes_used += 1;
         }
     }
@@ -55,7 +55,7 @@ pub(super) fn volume(name: &str, volume: &Mounted) -> Option<VolumeStats> {
         Kind::HostPath | Kind::Block => return None,
         Kind::Persistent => (filesystem(&volume.path)?, false),
         Kind::EmptyDir | Kind::Projected => {
-            (tree(&volume.path)?, statfs(&volume.path).ok()?.filesystem_type() != TMPFS_MAGIC)
+            (dir_usage(&volume.path)?, statfs(&volume.path).ok()?.filesystem_type() != TMPFS_MAGIC)
         }
     };
     Some(VolumeStats { name: name.to_owned(), claimed: volume.claimed.clone(), is_ephemeral_storage, fs })
@@ -72,7 +72,7 @@ mod tests {
         std::fs::write(dir.path().join("sub/file"), vec![1; 1 << 20]).unwrap();
         std::fs::hard_link(dir.path().join("sub/file"), dir.path().join("again")).unwrap();
         std::os::unix::fs::symlink("/usr", dir.path().join("link")).unwrap();
-        let usage = tree(dir.path()).unwrap();
+        let usage = dir_usage(dir.path()).unwrap();
         assert_eq!(usage.inodes_used, 4);
         assert!((1 << 20..2 << 20).contains(&usage.used_bytes), "{usage:?}");
     }

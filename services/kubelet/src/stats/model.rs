@@ -1,7 +1,7 @@
 //! The measurements, independent of any output format.
 
 use crate::cgroup::Usage;
-use crate::volumes::Claimed;
+use crate::volumes::ClaimRef;
 use k8s_openapi::jiff::Timestamp;
 
 /// The node and its running Pods at one moment.
@@ -64,13 +64,13 @@ pub(crate) struct ContainerStats {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct VolumeStats {
     pub(crate) name: String,
-    pub(crate) claimed: Option<Claimed>,
+    pub(crate) claimed: Option<ClaimRef>,
     /// It counts towards the Pod's ephemeral storage.
     pub(crate) is_ephemeral_storage: bool,
     pub(crate) fs: Filesystem,
 }
 
-/// A filesystem, and the share of it that one user takes.
+/// A filesystem's capacity, and one consumer's usage of it.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub(crate) struct Filesystem {
     pub(crate) time: Timestamp,

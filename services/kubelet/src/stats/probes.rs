@@ -65,8 +65,8 @@ impl ProbeMetrics {
             let identity = [("container", container.as_str()), ("namespace", namespace), ("pod", pod)];
             let probe_type = ("probe_type", kind.title());
             for (result, count) in &series.results {
-                let more = [("pod_uid", series.pod_uid.as_str()), probe_type, ("result", result)];
-                out.add(TOTAL, &[identity, more].concat(), *count as f64, None);
+                let extra = [("pod_uid", series.pod_uid.as_str()), probe_type, ("result", result)];
+                out.add(TOTAL, &[identity, extra].concat(), *count as f64, None);
             }
             series.durations.render(&mut out, &[&identity[..], &[probe_type]].concat());
         }

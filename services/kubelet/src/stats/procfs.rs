@@ -5,17 +5,17 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::fs::read_to_string;
 
 /// Interfaces that cAdvisor leaves out, because their traffic is counted elsewhere.
-const IGNORED: [&str; 4] = ["lo", "veth", "docker", "nerdctl"];
+const IGNORED_INTERFACES: [&str; 4] = ["lo", "veth", "docker", "nerdctl"];
 
 /// The interfaces in the network namespace of a process.
 pub(super) fn network(pid: u32) -> Option<Network> {
     let text = read_to_string(format!("/proc/{pid}/net/dev")).ok()?;
-    Some(Network { time: Timestamp::now(), interfaces: text.lines().filter_map(interface).collect() })
+    Some(Network { time: Timestamp::now(), interfaces: text.lines().filter_map(parse_interface).collect() })
 }
 
-fn interface(line: &str) -> Option<Interface> {
+fn parse_interface(line: &str) -> Option<Interface> {
     let (name, counters) = line.trim_start().split_once(':')?;
-    if IGNORED.iter().any(|prefix| name.starts_with(prefix)) {
+    if IGNORED_INTERFACES.iter().any(|prefix| name.starts_with(prefix)) {
         return None;
     }
     let counters: Vec<u64> = counters.split_whitespace().map(str::parse).collect::<Result<_, _>>().ok()?;
@@ -51,11 +51,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_of_net_dev_is_one_interface() {
-        let eth0 = interface("  eth0: 100 2 3 4 0 0 0 0 200 6 7 8 0 0 0 0").unwrap();
+    fn parses_net_dev_line() {
+        let eth0 = parse_interface("  eth0: 100 2 3 4 0 0 0 0 200 6 7 8 0 0 0 0").unwrap();
         assert_eq!(eth0.receive, Traffic { bytes: 100, packets: 2, errors: 3, dropped: 4 });
         assert_eq!(eth0.transmit, Traffic { bytes: 200, packets: 6, errors: 7, dropped: 8 });
-        assert_eq!(interface("    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0"), None);
-        assert_eq!(interface("Inter-|   Receive    |  Transmit"), None);
+        assert_eq!(parse_interface("    lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0"), None);
+        assert_eq!(parse_interface("Inter-|   Receive    |  Transmit"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! The actor that owns what measurements remember: CPU readings, start times, volume sizes and probe counts.
+//! The actor that owns the state kept between measurements: CPU readings, start times, volume sizes and probe counts.
 
 use super::collect::{self, Detail, Identities, Identity, Sources};
 use super::disk;
@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 use trireme_service::actor::{self, Address, Limits};
 
 /// How soon a new Pod's volumes are measured.
-const VOLUME_POLL: Duration = Duration::from_secs(5);
+const VOLUME_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The time between two readings, for a cgroup that has no recent one.
-const FIRST_RATE: Duration = Duration::from_millis(250);
+const FIRST_RATE_DELAY: Duration = Duration::from_millis(250);
 
 /// A handle to the node's stats provider.
 #[derive(Clone)]
@@ -58,7 +58,7 @@ impl StatsProvider {
         if snapshot.usages_mut().filter_map(|usage| usage.cpu).all(|cpu| cpu.nano_cores.is_some()) {
             return Ok(snapshot);
         }
-        tokio::time::sleep(FIRST_RATE).await;
+        tokio::time::sleep(FIRST_RATE_DELAY).await;
         self.snapshot(detail).await
     }
 
@@ -113,10 +113,10 @@ struct ForgetProbes(String);
 struct RenderProbes;
 
 /// The volumes of each Pod, by its UID.
-type VolumeSizes = HashMap<String, Measured>;
+type VolumeSizes = HashMap<String, VolumeMeasurement>;
 
 #[derive(Clone)]
-struct Measured {
+struct VolumeMeasurement {
     at: Instant,
     /// How many volumes were mounted, including those that have no stats.
     mounted: usize,
@@ -141,17 +141,17 @@ impl Actor for Provider {
 
 impl Provider {
     fn measure_volumes(&mut self, ctx: &mut Context<Self>) {
-        let measured = volume_sizes(self.sources.clone(), self.volumes.clone());
-        ctx.spawn(measured.into_actor(self).map(|measured, provider, ctx| {
-            match measured {
+        let measurement = volume_sizes(self.sources.clone(), self.volumes.clone());
+        ctx.spawn(measurement.into_actor(self).map(|measurement, provider, ctx| {
+            match measurement {
                 Ok(volumes) => provider.volumes = volumes,
                 Err(error) => tracing::info!(%error, "failed to measure volumes"),
             }
-            ctx.run_later(VOLUME_POLL, Self::measure_volumes);
+            ctx.run_later(VOLUME_POLL_INTERVAL, Self::measure_volumes);
         }));
     }
 
-    fn complete(&mut self, mut snapshot: Snapshot, detail: Detail) -> Snapshot {
+    fn enrich(&mut self, mut snapshot: Snapshot, detail: Detail) -> Snapshot {
         self.rates.apply(&mut snapshot);
         self.identities.clear();
         for pod in &mut snapshot.pods {
@@ -159,8 +159,8 @@ impl Provider {
                 let identity = Identity { image: container.image.clone(), start_time: container.start_time };
                 self.identities.insert(container.id.clone(), identity);
             }
-            if let Some(measured) = self.volumes.get(&pod.uid).filter(|_| detail == Detail::Everything) {
-                pod.volumes.clone_from(&measured.stats);
+            if let Some(measurement) = self.volumes.get(&pod.uid).filter(|_| detail == Detail::Everything) {
+                pod.volumes.clone_from(&measurement.stats);
             }
         }
         snapshot
@@ -175,12 +175,12 @@ async fn volume_sizes(sources: Arc<Sources>, mut previous: VolumeSizes) -> Resul
             let recent = previous
                 .remove(&uid)
                 .filter(|old| old.at.elapsed() < sources.volume_period && old.mounted == volumes.len());
-            let measured = recent.unwrap_or_else(|| Measured {
+            let measurement = recent.unwrap_or_else(|| VolumeMeasurement {
                 at: Instant::now(),
                 mounted: volumes.len(),
                 stats: volumes.iter().filter_map(|(name, volume)| disk::volume(name, volume)).collect(),
             });
-            sizes.insert(uid, measured);
+            sizes.insert(uid, measurement);
         }
         Ok(sizes)
     })
@@ -192,7 +192,7 @@ impl Handler<Collect> for Provider {
 
     fn handle(&mut self, Collect(detail): Collect, _: &mut Context<Self>) -> Self::Result {
         let snapshot = collect::snapshot(self.sources.clone(), detail, self.identities.clone());
-        Box::pin(snapshot.into_actor(self).map(move |snapshot, provider, _| Ok(provider.complete(snapshot?, detail))))
+        Box::pin(snapshot.into_actor(self).map(move |snapshot, provider, _| Ok(provider.enrich(snapshot?, detail))))
     }
 }
 
@@ -200,7 +200,7 @@ impl Handler<ListVolumes> for Provider {
     type Result = Vec<VolumeStats>;
 
     fn handle(&mut self, _: ListVolumes, _: &mut Context<Self>) -> Self::Result {
-        self.volumes.values().flat_map(|measured| measured.stats.clone()).collect()
+        self.volumes.values().flat_map(|measurement| measurement.stats.clone()).collect()
     }
 }
 

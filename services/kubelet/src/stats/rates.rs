@@ -22,7 +22,7 @@ struct Reading {
 }
 
 impl Rates {
-    /// Fills in the rate of each cgroup that was read before, and forgets cgroups that are gone.
+    /// Fills in the rate of each cgroup that was read before, and drops cgroups that no longer exist.
     pub(super) fn apply(&mut self, snapshot: &mut Snapshot) {
         let previous = std::mem::take(&mut self.previous);
         for usage in snapshot.usages_mut() {

@@ -6,7 +6,7 @@ use super::summary::Summary;
 use super::{cadvisor, resource, volume_metrics};
 use crate::cgroup::{Cpu, Memory, Usage};
 use crate::probe::{Kind, Observation};
-use crate::volumes::Claimed;
+use crate::volumes::ClaimRef;
 use k8s_openapi::jiff::Timestamp;
 use serde_json::json;
 use std::time::Duration;
@@ -36,7 +36,7 @@ fn snapshot() -> Snapshot {
         rootfs: Some(used(10)),
         logs: Some(used(20)),
     };
-    let claimed = Claimed { namespace: "shop".into(), claim: "data".into(), volume: "pv".into(), gid: None };
+    let claimed = ClaimRef { namespace: "shop".into(), claim: "data".into(), volume: "pv".into(), gid: None };
     let pod = PodStats {
         name: "web".into(),
         namespace: "shop".into(),
@@ -59,7 +59,7 @@ fn samples(text: &str) -> Vec<&str> {
 }
 
 #[test]
-fn resource_metrics_carry_the_time_of_their_reading() {
+fn resource_metrics_have_sample_timestamps() {
     let expected = [
         r#"container_cpu_usage_seconds_total{container="app",namespace="shop",pod="web"} 2 1700000100000"#,
         r#"container_memory_working_set_bytes{container="app",namespace="shop",pod="web"} 200 1700000100000"#,

@@ -15,7 +15,7 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Component, Path, PathBuf};
 
 const DATA: &str = "..data";
-const DATA_NEW: &str = "..data_tmp";
+const DATA_TMP: &str = "..data_tmp";
 
 /// Directories must be traversable by any container user, regardless of the umask.
 const DIR_MODE: u32 = 0o755;
@@ -23,41 +23,41 @@ const DIR_MODE: u32 = 0o755;
 /// Makes `target` contain exactly these files, readable by `group` if it is set. Returns whether anything changed.
 pub(super) fn write(target: &Path, payload: &Payload, group: Option<u32>) -> Result<bool> {
     for path in payload.keys() {
-        check(path)?;
+        validate_path(path)?;
     }
     let old = fs::read_link(target.join(DATA)).ok();
-    if old.as_ref().is_some_and(|old| holds(&target.join(old), payload, group)) && links_exist(target, payload) {
+    if old.as_ref().is_some_and(|old| dir_matches(&target.join(old), payload, group)) && links_exist(target, payload) {
         return Ok(false);
     }
-    let fresh = OsString::from(k8s_openapi::jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string());
-    let files = target.join(&fresh);
-    if let Err(error) = fill(&files, payload).and_then(|()| ownership::give_to_group(&files, group, true)) {
+    let dir_name = OsString::from(k8s_openapi::jiff::Timestamp::now().strftime("..%Y_%m_%d_%H_%M_%S.%N").to_string());
+    let files = target.join(&dir_name);
+    if let Err(error) = write_files(&files, payload).and_then(|()| ownership::apply_group(&files, group, true)) {
         // Each attempt uses a new directory, so failed ones must be removed or they would fill the disk.
         let _ = remove(&files);
         return Err(error);
     }
-    let link = target.join(DATA_NEW);
+    let link = target.join(DATA_TMP);
     remove(&link)?;
-    symlink(&fresh, &link).map_err(|error| Error::io("link", &link, error))?;
+    symlink(&dir_name, &link).map_err(|error| Error::io("link", &link, error))?;
     let data = target.join(DATA);
     fs::rename(&link, &data).map_err(|error| Error::io("replace", &data, error))?;
-    let wanted = first_parts(payload);
-    for part in &wanted {
+    let top_level = top_level_names(payload);
+    for part in &top_level {
         let link = target.join(part);
-        let through = Path::new(DATA).join(part);
+        let link_target = Path::new(DATA).join(part);
         if fs::symlink_metadata(&link).is_err() {
-            symlink(&through, &link).map_err(|error| Error::io("link", &link, error))?;
+            symlink(&link_target, &link).map_err(|error| Error::io("link", &link, error))?;
         }
     }
     for entry in fs::read_dir(target).map_err(|error| Error::io("read", target, error))?.flatten() {
         let name = entry.file_name();
         // Anything else is the mount point of a nested volume; removing it would detach that mount in the container.
         let is_managed = entry.path().is_symlink() || name.as_encoded_bytes().starts_with(b"..");
-        if is_managed && name != fresh && name != DATA && !wanted.contains(&name) {
+        if is_managed && name != dir_name && name != DATA && !top_level.contains(&name) {
             remove(&entry.path())?;
         }
     }
-    ownership::give_to_group(target, group, true)?;
+    ownership::apply_group(target, group, true)?;
     Ok(true)
 }
 
@@ -68,10 +68,10 @@ pub(super) fn is_written(target: &Path) -> bool {
 }
 
 /// Validates a payload path. Paths come from users and must not escape the volume.
-fn check(path: &str) -> Result<()> {
+fn validate_path(path: &str) -> Result<()> {
     let as_path = Path::new(path);
-    let plain = as_path.components().all(|part| matches!(part, Component::Normal(_)));
-    if path.is_empty() || !plain {
+    let is_normal = as_path.components().all(|part| matches!(part, Component::Normal(_)));
+    if path.is_empty() || !is_normal {
         return Err(Error::Pod(format!("invalid path: must be relative and not contain '..': {path}")));
     }
     if path.starts_with("..") {
@@ -80,7 +80,7 @@ fn check(path: &str) -> Result<()> {
     Ok(())
 }
 
-fn first_parts(payload: &Payload) -> BTreeSet<OsString> {
+fn top_level_names(payload: &Payload) -> BTreeSet<OsString> {
     payload
         .keys()
         .filter_map(|path| match Path::new(path).components().next() {
@@ -91,12 +91,12 @@ fn first_parts(payload: &Payload) -> BTreeSet<OsString> {
 }
 
 fn links_exist(target: &Path, payload: &Payload) -> bool {
-    first_parts(payload).iter().all(|part| fs::symlink_metadata(target.join(part)).is_ok())
+    top_level_names(payload).iter().all(|part| fs::symlink_metadata(target.join(part)).is_ok())
 }
 
 /// Whether `dir` has exactly these files, with the right contents, modes and owners. Upstream's writer compares only
 /// contents.
-fn holds(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
+fn dir_matches(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
     let mut found = 0;
     let mut pending = vec![PathBuf::new()];
     while let Some(relative) = pending.pop() {
@@ -111,7 +111,7 @@ fn holds(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
                 continue;
             }
             let Some(file) = relative.to_str().and_then(|path| payload.get(path)) else { return false };
-            if !is_as(&entry.path(), file, group) {
+            if !file_matches(&entry.path(), file, group) {
                 return false;
             }
             found += 1;
@@ -120,8 +120,8 @@ fn holds(dir: &Path, payload: &Payload, group: Option<u32>) -> bool {
     found == payload.len()
 }
 
-fn is_as(path: &Path, file: &File, group: Option<u32>) -> bool {
-    let mode = ownership::with_group(file.mode, group);
+fn file_matches(path: &Path, file: &File, group: Option<u32>) -> bool {
+    let mode = ownership::group_readable_mode(file.mode, group);
     let matches = fs::symlink_metadata(path).is_ok_and(|meta| {
         meta.mode() & 0o7777 == mode
             && file.owner.is_none_or(|owner| owner == meta.uid())
@@ -130,20 +130,20 @@ fn is_as(path: &Path, file: &File, group: Option<u32>) -> bool {
     matches && fs::read(path).ok().as_deref() == Some(file.data.as_slice())
 }
 
-fn fill(dir: &Path, payload: &Payload) -> Result<()> {
-    make_dir(dir)?;
+fn write_files(dir: &Path, payload: &Payload) -> Result<()> {
+    create_dir(dir)?;
     for (path, file) in payload {
         let mut parent = dir.to_owned();
         for part in Path::new(path).parent().into_iter().flat_map(Path::components) {
             parent.push(part);
-            make_dir(&parent)?;
+            create_dir(&parent)?;
         }
-        put(&dir.join(path), file)?;
+        write_file(&dir.join(path), file)?;
     }
     Ok(())
 }
 
-fn make_dir(dir: &Path) -> Result<()> {
+fn create_dir(dir: &Path) -> Result<()> {
     if dir.is_dir() {
         return Ok(());
     }
@@ -154,7 +154,7 @@ fn make_dir(dir: &Path) -> Result<()> {
 
 /// Writes a file that is never more accessible than its mode allows: it is created with its mode (less the umask), then
 /// chowned, and only then gets its full mode.
-fn put(path: &Path, File { data, mode, owner }: &File) -> Result<()> {
+fn write_file(path: &Path, File { data, mode, owner }: &File) -> Result<()> {
     let mut options = fs::OpenOptions::new();
     let mut file = options
         .write(true)
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn another_mode_or_group_alone_is_a_change() {
+    fn mode_or_group_change_triggers_a_rewrite() {
         let dir = tempfile::tempdir().unwrap();
         let change = |mode, group| write(dir.path(), &payload(mode), group).unwrap();
         assert!(change(0o644, None));
@@ -200,7 +200,7 @@ mod tests {
         assert!(change(0o400, None));
         assert_eq!(mode_and_group(&dir.path().join("deep/er/x")).0, 0o400);
         assert!(change(0o400, Some(4711)));
-        assert_eq!(mode_and_group(&dir.path().join("deep/er/x")), (0o440, 4711), "as upstream gives it to the group");
+        assert_eq!(mode_and_group(&dir.path().join("deep/er/x")), (0o440, 4711), "group-readable, as upstream");
         assert_eq!(mode_and_group(&dir.path().join("deep/er")), (0o2755, 4711));
         assert!(!change(0o400, Some(4711)));
         assert!(change(0o600, Some(4712)));
@@ -212,12 +212,12 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_at_no_time_readable_by_others() {
+    fn secret_is_never_readable_by_others() {
         let dir = tempfile::tempdir().unwrap();
         let (target, done) = (dir.path(), AtomicBool::new(false));
         let mut modes = BTreeSet::new();
         std::thread::scope(|scope| {
-            let seen = scope.spawn(|| {
+            let observer = scope.spawn(|| {
                 let mut modes = BTreeSet::new();
                 while !done.load(Ordering::Relaxed) {
                     for entry in fs::read_dir(target).into_iter().flatten().flatten() {
@@ -231,19 +231,19 @@ mod tests {
                 write(target, &[("top".to_owned(), file)].into(), None).unwrap();
             }
             done.store(true, Ordering::Relaxed);
-            modes = seen.join().unwrap();
+            modes = observer.join().unwrap();
         });
         assert_eq!(modes, [0o400].into());
     }
 
     #[test]
-    fn a_failed_attempt_leaves_nothing() {
+    fn failed_write_leaves_no_files() {
         let dir = tempfile::tempdir().unwrap();
         write(dir.path(), &payload(0o644), None).unwrap();
         let file = || File { data: Vec::new(), mode: 0o644, owner: None };
         // The same path is needed as both a file and a directory.
-        let impossible: Payload = [("a".to_owned(), file()), ("a/b".to_owned(), file())].into();
-        write(dir.path(), &impossible, None).unwrap_err();
+        let conflicting: Payload = [("a".to_owned(), file()), ("a/b".to_owned(), file())].into();
+        write(dir.path(), &conflicting, None).unwrap_err();
         assert_eq!(fs::read_to_string(dir.path().join("top")).unwrap(), "1");
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 4, "..data, its directory, top and deep");
     }

@@ -18,7 +18,7 @@ use trireme_machinery::pem;
 /// How long one attempt waits for the signer while the Pod has no certificate yet.
 const SIGNER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A request that is not found this long after its creation is considered deleted, and a new one is created.
-const GONE_AFTER: SignedDuration = SignedDuration::from_mins(10);
+const REQUEST_NOT_FOUND_TIMEOUT: SignedDuration = SignedDuration::from_mins(10);
 
 /// Identifies a projection by its volume name and source index.
 pub(super) type ProjectionId = (String, usize);
@@ -26,11 +26,11 @@ pub(super) type ProjectionId = (String, usize);
 /// The certificates of one volume, cached between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Certificates {
-    held: HashMap<ProjectionId, Held>,
+    projections: HashMap<ProjectionId, ProjectionState>,
 }
 
 #[derive(Debug, Default)]
-struct Held {
+struct ProjectionState {
     credential: Option<Credential>,
     pending: Option<PendingRequest>,
     /// Why the signer denied or failed the request. This is permanent.
@@ -42,27 +42,30 @@ struct Held {
 pub(super) struct Credential {
     pub(super) key: String,
     pub(super) chain: String,
-    renew: Timestamp,
+    renew_at: Timestamp,
 }
 
 /// A pending PodCertificateRequest.
 struct PendingRequest {
     key: String,
     name: String,
-    at: Timestamp,
+    created_at: Timestamp,
 }
 
 impl std::fmt::Debug for Credential {
     /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Credential").field("renew", &self.renew).finish_non_exhaustive()
+        f.debug_struct("Credential").field("renew_at", &self.renew_at).finish_non_exhaustive()
     }
 }
 
 impl std::fmt::Debug for PendingRequest {
     /// Omits the private key.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Asked").field("name", &self.name).field("at", &self.at).finish_non_exhaustive()
+        f.debug_struct("PendingRequest")
+            .field("name", &self.name)
+            .field("created_at", &self.created_at)
+            .finish_non_exhaustive()
     }
 }
 
@@ -75,31 +78,37 @@ impl Certificates {
         projection: &PodCertificateProjection,
         objects: &dyn Objects,
     ) -> Result<Credential> {
-        let held = self.held.entry(id).or_default();
-        let advanced = held.advance(pod, projection, objects).await;
-        if let Some(denial) = &held.denial {
+        let state = self.projections.entry(id).or_default();
+        let result = state.advance(pod, projection, objects).await;
+        if let Some(denial) = &state.denial {
             return Err(Error::Pod(denial.clone()));
         }
-        match &held.credential {
+        match &state.credential {
             Some(credential) => Ok(credential.clone()),
-            None => Err(advanced.err().unwrap_or_else(|| Error::Pod("credential bundle is not issued yet".into()))),
+            None => Err(result.err().unwrap_or_else(|| Error::Pod("credential bundle is not issued yet".into()))),
         }
     }
 
     /// When the next certificate is due for renewal, or a pending request is due to be checked.
     pub(super) fn next_renewal(&self) -> Option<Timestamp> {
-        let waiting = self.held.values().filter(|held| held.denial.is_none());
+        let waiting = self.projections.values().filter(|state| state.denial.is_none());
         waiting
-            .filter_map(|held| held.pending.as_ref().map(|a| a.at).or(held.credential.as_ref().map(|c| c.renew)))
+            .filter_map(|state| {
+                state
+                    .pending
+                    .as_ref()
+                    .map(|request| request.created_at)
+                    .or(state.credential.as_ref().map(|c| c.renew_at))
+            })
             .min()
     }
 }
 
-impl Held {
+impl ProjectionState {
     /// Requests a certificate if one is due, and processes the signer's response.
     async fn advance(&mut self, pod: &Pod, projection: &PodCertificateProjection, objects: &dyn Objects) -> Result<()> {
         let now = Timestamp::now();
-        let is_due = self.credential.as_ref().is_none_or(|credential| credential.renew <= now);
+        let is_due = self.credential.as_ref().is_none_or(|credential| credential.renew_at <= now);
         if self.pending.is_none() && self.denial.is_none() && is_due {
             self.pending = Some(submit_request(pod, projection, objects, now).await?);
         }
@@ -108,13 +117,13 @@ impl Held {
         let request = match objects.certificate_request(view::namespace(pod), &pending.name, timeout).await {
             Ok(request) => request,
             Err(error) => {
-                if error.is_not_found() && now.duration_since(pending.at) > GONE_AFTER {
+                if error.is_not_found() && now.duration_since(pending.created_at) > REQUEST_NOT_FOUND_TIMEOUT {
                     self.pending = None;
                 }
                 return Err(error);
             }
         };
-        match verdict(&request, &pending.key) {
+        match signer_response(&request, &pending.key) {
             None => return Ok(()),
             Some(Ok(credential)) => self.credential = Some(credential),
             Some(Err(denial)) => self.denial = Some(denial),
@@ -125,7 +134,7 @@ impl Held {
 }
 
 /// The signer's response, or `None` while the request is pending.
-fn verdict(request: &PodCertificateRequest, key: &str) -> Option<Result<Credential, String>> {
+fn signer_response(request: &PodCertificateRequest, key: &str) -> Option<Result<Credential, String>> {
     let status = request.status.as_ref()?;
     for condition in status.conditions.iter().flatten() {
         let outcome = match condition.type_.as_str() {
@@ -134,8 +143,8 @@ fn verdict(request: &PodCertificateRequest, key: &str) -> Option<Result<Credenti
             "Issued" => {
                 let blocks = pem::blocks(status.certificate_chain.as_deref().unwrap_or_default()).into_iter();
                 let chain = blocks.map(|block| trust::certificate(block.contents).encode()).collect();
-                let renew = status.begin_refresh_at.as_ref().map_or_else(Timestamp::now, |time| time.0);
-                return Some(Ok(Credential { key: key.to_owned(), chain, renew }));
+                let renew_at = status.begin_refresh_at.as_ref().map_or_else(Timestamp::now, |time| time.0);
+                return Some(Ok(Credential { key: key.to_owned(), chain, renew_at }));
             }
             _ => continue,
         };
@@ -153,7 +162,7 @@ async fn submit_request(
     objects: &dyn Objects,
     now: Timestamp,
 ) -> Result<PendingRequest> {
-    let key = key(&projection.key_type)?;
+    let key = generate_key(&projection.key_type)?;
     let owner = OwnerReference {
         api_version: "v1".into(),
         kind: "Pod".into(),
@@ -174,17 +183,17 @@ async fn submit_request(
             pod_uid: view::uid(pod).to_owned(),
             service_account_name: spec(pod).service_account_name.clone().unwrap_or_else(|| "default".into()),
             max_expiration_seconds: projection.max_expiration_seconds,
-            stub_pkc_s10_request: ByteString(proof(&key)?),
+            stub_pkc_s10_request: ByteString(stub_request(&key)?),
             unverified_user_annotations: projection.user_annotations.clone(),
             ..PodCertificateRequestSpec::default()
         },
         status: None,
     };
     let created = objects.request_certificate(request).await?;
-    Ok(PendingRequest { key: key.serialize_pem(), name: created.metadata.name.unwrap_or_default(), at: now })
+    Ok(PendingRequest { key: key.serialize_pem(), name: created.metadata.name.unwrap_or_default(), created_at: now })
 }
 
-fn key(kind: &str) -> Result<KeyPair> {
+fn generate_key(kind: &str) -> Result<KeyPair> {
     let algorithm = match kind {
         "ECDSAP256" => &rcgen::PKCS_ECDSA_P256_SHA256,
         "ECDSAP384" => &rcgen::PKCS_ECDSA_P384_SHA384,
@@ -195,8 +204,8 @@ fn key(kind: &str) -> Result<KeyPair> {
     KeyPair::generate_for(algorithm).map_err(|error| Error::Pod(format!("while generating keypair: {error}")))
 }
 
-/// A stub PKCS#10 request that carries only the key. The signer reads everything else from the API object.
-fn proof(key: &KeyPair) -> Result<Vec<u8>> {
+/// A stub PKCS#10 request that contains only the key. The signer reads everything else from the API object.
+fn stub_request(key: &KeyPair) -> Result<Vec<u8>> {
     let mut params = CertificateParams::default();
     params.distinguished_name = DistinguishedName::new();
     let request = params.serialize_request(key);

@@ -1,19 +1,19 @@
-//! From a Pod's persistentVolumeClaim or ephemeral volume to the PersistentVolume behind it.
+//! Resolves a Pod's persistentVolumeClaim or ephemeral volume to its PersistentVolume.
 
-use super::volume::Claimed;
+use super::volume::ClaimRef;
 use crate::api::Objects;
 use crate::error::{Error, Result};
 use crate::pod::view;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, PersistentVolumeSpec, Pod, Volume};
 use trireme_client::placement::node_term;
 
-const PROTECTION: &str = "kubernetes.io/pvc-protection";
-const GID: &str = "pv.beta.kubernetes.io/gid";
+const PVC_PROTECTION_FINALIZER: &str = "kubernetes.io/pvc-protection";
+const GID_ANNOTATION: &str = "pv.beta.kubernetes.io/gid";
 
 /// A PersistentVolume as one Pod uses it.
 #[derive(Clone)]
 pub(super) struct BoundVolume {
-    pub(super) claimed: Claimed,
+    pub(super) claimed: ClaimRef,
     pub(super) claim: PersistentVolumeClaim,
     pub(super) spec: PersistentVolumeSpec,
     pub(super) read_only: bool,
@@ -37,9 +37,9 @@ pub(super) async fn resolve(pod: &Pod, volume: &Volume, objects: &dyn Objects) -
     let PersistentVolume { metadata, spec, .. } = fetch_volume(&claim, objects).await.map_err(in_context)?;
     let spec = spec.unwrap_or_default();
     check_mode(pod, &volume.name, &spec)?;
-    let gid = metadata.annotations.as_ref().and_then(|annotations| annotations.get(GID)?.parse().ok());
+    let gid = metadata.annotations.as_ref().and_then(|annotations| annotations.get(GID_ANNOTATION)?.parse().ok());
     let claimed =
-        Claimed { namespace: namespace.to_owned(), claim: name, volume: metadata.name.unwrap_or_default(), gid };
+        ClaimRef { namespace: namespace.to_owned(), claim: name, volume: metadata.name.unwrap_or_default(), gid };
     Ok(Some(BoundVolume { claimed, claim, spec, read_only }))
 }
 
@@ -59,7 +59,8 @@ pub(super) async fn check_node_affinity(spec: &PersistentVolumeSpec, objects: &d
 async fn fetch_claim(namespace: &str, name: &str, objects: &dyn Objects) -> Result<PersistentVolumeClaim> {
     let fetched = objects.claim(namespace, name).await;
     let claim = fetched.map_err(|error| Error::Pod(format!("failed to fetch PVC from API server: {error}")))?;
-    let is_protected = claim.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == PROTECTION);
+    let is_protected =
+        claim.metadata.finalizers.iter().flatten().any(|finalizer| finalizer == PVC_PROTECTION_FINALIZER);
     if claim.metadata.deletion_timestamp.is_some() && !is_protected {
         return Err(Error::Pod("PVC is being deleted".into()));
     }

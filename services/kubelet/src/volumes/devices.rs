@@ -1,4 +1,4 @@
-//! From a container's volumeDevices to the devices that the runtime creates.
+//! Converts a container's volumeDevices to the devices that the runtime creates.
 
 use super::{Kind, Volumes};
 use crate::error::{Error, Result};

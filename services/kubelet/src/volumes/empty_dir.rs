@@ -2,7 +2,7 @@
 
 use super::{ownership, tmpfs};
 use crate::error::{Error, Result};
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use crate::pod::resources;
 use k8s_openapi::api::core::v1::{EmptyDirVolumeSource, Pod};
 use std::ffi::OsString;
@@ -14,13 +14,13 @@ pub(super) fn set_up(
     path: &Path,
     pod: &Pod,
     source: &EmptyDirVolumeSource,
-    downward_values: &Surroundings,
+    downward_values: &DownwardValues,
 ) -> Result<()> {
     let group = ownership::fs_group(pod)?;
     match source.medium.as_deref().unwrap_or_default() {
-        "" => make(path, group),
+        "" => create(path, group),
         "Memory" => {
-            make(path, group)?;
+            create(path, group)?;
             tmpfs::mount(path, size(pod, source, downward_values), group).map(drop)
         }
         other => Err(Error::Pod(format!("unknown storage medium \"{other}\""))),
@@ -28,24 +28,24 @@ pub(super) fn set_up(
 }
 
 /// Renames the directory into place only after its permissions are set, so an interrupted setup never looks complete.
-fn make(path: &Path, group: Option<u32>) -> Result<()> {
+fn create(path: &Path, group: Option<u32>) -> Result<()> {
     if path.exists() {
         return Ok(());
     }
-    let mut fresh = OsString::from(path);
+    let mut temp_dir = OsString::from(path);
     // Volume names cannot contain a dot.
-    fresh.push(".new");
-    let fresh = Path::new(&fresh);
-    std::fs::create_dir_all(fresh).map_err(|error| Error::io("create", fresh, error))?;
-    ownership::open_to_all(fresh)?;
-    ownership::give_to_group(fresh, group, false)?;
-    std::fs::rename(fresh, path).map_err(|error| Error::io("rename", fresh, error))
+    temp_dir.push(".new");
+    let temp_dir = Path::new(&temp_dir);
+    std::fs::create_dir_all(temp_dir).map_err(|error| Error::io("create", temp_dir, error))?;
+    ownership::make_world_writable(temp_dir)?;
+    ownership::apply_group(temp_dir, group, false)?;
+    std::fs::rename(temp_dir, path).map_err(|error| Error::io("rename", temp_dir, error))
 }
 
 /// The size of the tmpfs in bytes: the lowest of the node's allocatable memory, the Pod's memory limit and `sizeLimit`.
-fn size(pod: &Pod, source: &EmptyDirVolumeSource, downward_values: &Surroundings) -> Option<i64> {
+fn size(pod: &Pod, source: &EmptyDirVolumeSource, downward_values: &DownwardValues) -> Option<i64> {
     let requested = source.size_limit.as_ref().and_then(|limit| Quantity::parse(&limit.0).ok());
-    let all =
+    let limits =
         [Some(downward_values.node_memory), resources::pod_limits(pod).memory, requested.map(|limit| limit.value())];
-    all.into_iter().flatten().filter(|bytes| *bytes > 0).min()
+    limits.into_iter().flatten().filter(|bytes| *bytes > 0).min()
 }

@@ -24,15 +24,16 @@ pub(super) fn set_up(source: &HostPathVolumeSource) -> Result<PathBuf> {
         }
         _ => {}
     }
-    let invalid = |what: &str| Err(Error::Pod(format!("hostPath type check failed: {} is not {what}", source.path)));
+    let invalid =
+        |expected: &str| Err(Error::Pod(format!("hostPath type check failed: {} is not {expected}", source.path)));
     let meta = std::fs::metadata(&path).ok();
-    let is = |check: &dyn Fn(&std::fs::Metadata) -> bool| meta.as_ref().is_some_and(check);
+    let satisfies = |check: &dyn Fn(&std::fs::Metadata) -> bool| meta.as_ref().is_some_and(check);
     match kind {
-        "Directory" | "DirectoryOrCreate" if !is(&|meta| meta.is_dir()) => return invalid("a directory"),
-        "File" | "FileOrCreate" if !is(&|meta| meta.is_file()) => return invalid("a file"),
-        "Socket" if !is(&|meta| meta.file_type().is_socket()) => return invalid("a socket file"),
-        "CharDevice" if !is(&|meta| meta.file_type().is_char_device()) => return invalid("a character device"),
-        "BlockDevice" if !is(&|meta| meta.file_type().is_block_device()) => return invalid("a block device"),
+        "Directory" | "DirectoryOrCreate" if !satisfies(&|meta| meta.is_dir()) => return invalid("a directory"),
+        "File" | "FileOrCreate" if !satisfies(&|meta| meta.is_file()) => return invalid("a file"),
+        "Socket" if !satisfies(&|meta| meta.file_type().is_socket()) => return invalid("a socket file"),
+        "CharDevice" if !satisfies(&|meta| meta.file_type().is_char_device()) => return invalid("a character device"),
+        "BlockDevice" if !satisfies(&|meta| meta.file_type().is_block_device()) => return invalid("a block device"),
         _ => {}
     }
     Ok(path)

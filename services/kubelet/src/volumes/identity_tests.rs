@@ -14,12 +14,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 #[derive(Default)]
-struct Fake {
+struct FakeObjects {
     bundles: Vec<Arc<ClusterTrustBundle>>,
     requests: Mutex<Vec<PodCertificateRequest>>,
 }
 
-impl Fake {
+impl FakeObjects {
     /// Sets the status of the newest request.
     fn respond(&self, status: Value) {
         let mut requests = self.requests.lock().unwrap();
@@ -32,7 +32,7 @@ impl Fake {
 }
 
 #[async_trait]
-impl Objects for Fake {
+impl Objects for FakeObjects {
     async fn config_map(&self, _: &str, _: &str) -> Result<Arc<ConfigMap>> {
         Err(Error::Api("none".into()))
     }
@@ -76,17 +76,17 @@ async fn bundles_are_chosen_by_name_or_by_signer_and_labels() {
         let spec = json!({"signerName": signer, "trustBundle": pem(contents)});
         Arc::new(serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap())
     };
-    let fake = Fake {
+    let fake = FakeObjects {
         bundles: vec![
             bundle("none", None, "true", &[9]),
             bundle("s.t:a:1", Some("s.t/a"), "true", &[3, 1]),
             bundle("s.t:a:2", Some("s.t/a"), "false", &[1, 2]),
             bundle("s.t:b:1", Some("s.t/b"), "true", &[8]),
         ],
-        ..Fake::default()
+        ..FakeObjects::default()
     };
     let file = async |source: Value| {
-        let anchors = trust::anchors(&serde_json::from_value(source).unwrap(), &fake).await;
+        let anchors = trust::trust_anchors(&serde_json::from_value(source).unwrap(), &fake).await;
         anchors.map(|text| String::from_utf8(text).unwrap()).map_err(|error| error.to_string())
     };
     assert_eq!(file(json!({"name": "none", "path": "p"})).await, Ok(pem(&[9])));
@@ -108,12 +108,12 @@ async fn bundles_are_chosen_by_name_or_by_signer_and_labels() {
     }
 }
 
-struct World {
-    fake: Fake,
+struct Fixture {
+    fake: FakeObjects,
     certificates: Certificates,
 }
 
-impl World {
+impl Fixture {
     async fn get(&mut self) -> Result<Credential, String> {
         let pod: Pod = serde_json::from_value(json!({
             "metadata": {"name": "p", "namespace": "n", "uid": "u"},
@@ -140,45 +140,45 @@ impl World {
 
 #[tokio::test]
 async fn a_certificate_is_requested_once_and_renewed_in_time() {
-    let mut world = World { fake: Fake::default(), certificates: Certificates::default() };
+    let mut fixture = Fixture { fake: FakeObjects::default(), certificates: Certificates::default() };
     for _ in 0..2 {
-        assert_eq!(world.get().await.unwrap_err(), "credential bundle is not issued yet");
+        assert_eq!(fixture.get().await.unwrap_err(), "credential bundle is not issued yet");
     }
-    assert_eq!(world.fake.request_count(), 1);
-    let request = world.fake.requests.lock().unwrap()[0].clone();
+    assert_eq!(fixture.fake.request_count(), 1);
+    let request = fixture.fake.requests.lock().unwrap()[0].clone();
     let spec = &request.spec;
     assert_eq!((&*spec.signer_name, &*spec.pod_uid, &*spec.service_account_name), ("s.t/a", "u", "sa"));
     assert_eq!(spec.max_expiration_seconds, Some(3600));
     assert_eq!(spec.unverified_user_annotations.as_ref().unwrap()["s.t/x"], "y");
     assert_eq!(request.metadata.owner_references.as_ref().unwrap()[0].uid, "u");
 
-    world.issue(&[1, 2], SignedDuration::from_secs(-1));
-    let first = world.get().await.unwrap();
-    assert_eq!(first.chain, pem(&[1, 2]), "without what is between");
+    fixture.issue(&[1, 2], SignedDuration::from_secs(-1));
+    let first = fixture.get().await.unwrap();
+    assert_eq!(first.chain, pem(&[1, 2]), "text outside PEM blocks is dropped");
     assert!(first.key.starts_with("-----BEGIN PRIVATE KEY-----\n"));
 
     // Renewal is already due, but the old certificate is used until a new one is issued.
-    assert_eq!(world.get().await.unwrap().key, first.key);
-    assert_eq!(world.fake.request_count(), 2);
-    world.issue(&[3], SignedDuration::from_hours(1));
-    let second = world.get().await.unwrap();
+    assert_eq!(fixture.get().await.unwrap().key, first.key);
+    assert_eq!(fixture.fake.request_count(), 2);
+    fixture.issue(&[3], SignedDuration::from_hours(1));
+    let second = fixture.get().await.unwrap();
     assert_eq!(second.chain, pem(&[3]));
     assert_ne!(second.key, first.key);
-    assert_eq!(world.get().await.unwrap().key, second.key);
-    assert_eq!(world.fake.request_count(), 2);
+    assert_eq!(fixture.get().await.unwrap().key, second.key);
+    assert_eq!(fixture.fake.request_count(), 2);
 }
 
 #[tokio::test]
 async fn a_denial_is_permanent() {
-    let mut world = World { fake: Fake::default(), certificates: Certificates::default() };
-    assert!(world.get().await.is_err());
+    let mut fixture = Fixture { fake: FakeObjects::default(), certificates: Certificates::default() };
+    assert!(fixture.get().await.is_err());
     let at = Timestamp::now().to_string();
-    world.fake.respond(json!({
+    fixture.fake.respond(json!({
         "conditions": [{"type": "Denied", "status": "True", "reason": "Policy", "message": "not you", "lastTransitionTime": at}],
     }));
     let reason = "PodCertificateRequest was permanently denied: reason=\"Policy\" message=\"not you\"";
     for _ in 0..2 {
-        assert_eq!(world.get().await.unwrap_err(), reason);
+        assert_eq!(fixture.get().await.unwrap_err(), reason);
     }
-    assert_eq!(world.fake.request_count(), 1);
+    assert_eq!(fixture.fake.request_count(), 1);
 }

@@ -1,8 +1,8 @@
 //! The actor that sets up, refreshes and tears down the volumes of all Pods on the node.
 //!
-//! Each volume has its own operation and backoff, so one that fails or hangs holds up no other. File and mount calls
-//! run on blocking threads. After a restart or a panic the actual state is read from disk, and the Pod workers supply
-//! the desired state with their next sync.
+//! Each volume has its own operation and backoff, so one that fails or hangs does not block the others. File and mount
+//! calls run on blocking threads. After a restart or a panic the actual state is read from disk, and the Pod workers
+//! supply the desired state with their next sync.
 
 use super::operation::{self, Prepared};
 use super::plugin::{Plugin, Request};
@@ -13,7 +13,7 @@ use crate::api::{Events, Objects};
 use crate::blocking;
 use crate::csi::Csi;
 use crate::error::{Error, Result};
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use crate::pod::view;
 use actix::{
     Actor, ActorFutureExt as _, AsyncContext as _, Context, Handler, Message, MessageResult, SpawnHandle,
@@ -28,10 +28,10 @@ use tokio::sync::{oneshot, watch};
 use tracing::Instrument as _;
 use trireme_service::actor::{self, ActorError, Address, Limits};
 
-/// How long a Pod sync waits for operations in progress. A volume that takes longer wakes the worker when it is ready.
+/// How long a Pod sync waits for operations in progress. A volume that takes longer triggers a sync when it is ready.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What the volume manager works with.
+/// The dependencies of the volume manager.
 #[derive(Clone)]
 pub struct Dependencies {
     /// The directories of Pods.
@@ -41,7 +41,7 @@ pub struct Dependencies {
     /// `None` without an API server.
     pub csi: Option<Csi>,
     /// The node's values for the downward API.
-    pub downward_values: Surroundings,
+    pub downward_values: DownwardValues,
     /// The source of ConfigMaps, Secrets, claims and tokens.
     pub objects: Arc<dyn Objects>,
     /// Receives `FailedMount`.
@@ -70,14 +70,14 @@ impl VolumeManager {
         Self { address: actor::spawn("volumes", create, Limits { mailbox: 1024, ..Limits::default() }) }
     }
 
-    /// Has the volumes of a Pod set up or refreshed, without waiting for that.
+    /// Starts setting up or refreshing the volumes of a Pod, without waiting for the result.
     pub async fn refresh(&self, pod: &Arc<Pod>) -> Result<()> {
-        self.want(pod).await.map(drop)
+        self.set_desired(pod).await.map(drop)
     }
 
     /// Like [`Self::refresh`], but waits briefly and returns the volumes that are usable.
     pub async fn available(&self, pod: &Arc<Pod>) -> Result<Volumes> {
-        let mut progress = self.want(pod).await?;
+        let mut progress = self.set_desired(pod).await?;
         let _ = tokio::time::timeout(SETTLE_TIMEOUT, progress.wait_for(|progress| progress.settled)).await;
         Ok(progress.borrow().mounted.clone())
     }
@@ -110,8 +110,8 @@ impl VolumeManager {
         self.address.inject_panic().await;
     }
 
-    async fn want(&self, pod: &Arc<Pod>) -> Result<watch::Receiver<Progress>> {
-        self.address.send(Want { pod: pod.clone(), span: tracing::Span::current() }).await.map_err(unavailable)
+    async fn set_desired(&self, pod: &Arc<Pod>) -> Result<watch::Receiver<Progress>> {
+        self.address.send(SetDesired { pod: pod.clone(), span: tracing::Span::current() }).await.map_err(unavailable)
     }
 }
 
@@ -121,7 +121,7 @@ fn unavailable(error: ActorError) -> Error {
 
 #[derive(Message)]
 #[rtype(result = "watch::Receiver<Progress>")]
-struct Want {
+struct SetDesired {
     pod: Arc<Pod>,
     span: tracing::Span,
 }
@@ -157,15 +157,15 @@ impl Actor for Manager {
     }
 }
 
-impl Handler<Want> for Manager {
-    type Result = MessageResult<Want>;
+impl Handler<SetDesired> for Manager {
+    type Result = MessageResult<SetDesired>;
 
-    fn handle(&mut self, Want { pod, span }: Want, ctx: &mut Context<Self>) -> Self::Result {
+    fn handle(&mut self, SetDesired { pod, span }: SetDesired, ctx: &mut Context<Self>) -> Self::Result {
         let entry = self.state.pods.entry(view::uid(&pod).to_owned()).or_default();
         if entry.teardown.is_some() {
             return MessageResult(watch::channel(Progress::default()).1);
         }
-        entry.want(pod, &span, Instant::now());
+        entry.set_desired(pod, &span, Instant::now());
         let progress = entry.progress.subscribe();
         self.reconcile(ctx);
         MessageResult(progress)
@@ -204,7 +204,7 @@ impl Manager {
     fn reconcile(&mut self, ctx: &mut Context<Self>) {
         let now = Instant::now();
         let to_tear_down =
-            self.state.pods.iter().filter(|(_, pod)| pod.teardown.as_ref().is_some_and(|one| !one.running));
+            self.state.pods.iter().filter(|(_, pod)| pod.teardown.as_ref().is_some_and(|teardown| !teardown.running));
         for uid in to_tear_down.map(|(uid, _)| uid.clone()).collect::<Vec<_>>() {
             self.tear_down(uid, ctx);
         }
@@ -281,13 +281,13 @@ impl Manager {
         match outcome {
             Ok(mounted) => {
                 let should_notify = state.mounted.is_none() && pod.progress.receiver_count() == 0;
-                state.succeed(mounted, Instant::now());
+                state.record_success(mounted, Instant::now());
                 if should_notify {
                     (self.dependencies.on_mounted)(uid);
                 }
             }
             Err(error) => {
-                state.fail(Instant::now());
+                state.record_failure(Instant::now());
                 if let Some(pod) = &pod.desired {
                     tracing::info!(%error, pod = view::formatted(pod), volume = name, "failed to set up volume");
                     self.dependencies.events.pod(pod, None, true, "FailedMount", error.to_string());
@@ -325,7 +325,7 @@ impl Manager {
         }));
     }
 
-    /// After a failure the Pod's volumes stay known for the caller's next attempt, but none counts as usable.
+    /// After a failure the Pod's volumes stay in the state for the caller's next attempt, but none counts as usable.
     fn finish_teardown(&mut self, uid: &str, outcome: Result<()>) {
         let Some(pod) = self.state.pods.get_mut(uid) else { return };
         pod.volumes.values_mut().for_each(|volume| volume.mounted = None);

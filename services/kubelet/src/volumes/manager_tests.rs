@@ -20,7 +20,7 @@ use std::time::Duration;
 struct FakeApi {
     objects: Mutex<HashMap<String, Value>>,
     events: Mutex<Vec<String>>,
-    woken: Mutex<Vec<String>>,
+    notified: Mutex<Vec<String>>,
 }
 
 impl FakeApi {
@@ -98,7 +98,7 @@ impl Fixture {
             downward_values: Default::default(),
             objects: self.api.clone(),
             events: self.api.clone(),
-            on_mounted: Arc::new(move |uid| api.woken.lock().push(uid.to_owned())),
+            on_mounted: Arc::new(move |uid| api.notified.lock().push(uid.to_owned())),
         })
     }
 
@@ -123,7 +123,7 @@ impl Fixture {
     }
 
     /// Waits for a `FailedMount` event that ends with `message`.
-    async fn reports(&self, message: &str) {
+    async fn wait_for_event(&self, message: &str) {
         eventually(message, || self.api.events.lock().iter().any(|event| event.ends_with(message))).await;
     }
 
@@ -135,17 +135,17 @@ impl Fixture {
 
 impl Drop for Fixture {
     fn drop(&mut self) {
-        let _ = super::mounted::unmount_below(self.dir.path());
+        let _ = super::mountinfo::unmount_below(self.dir.path());
     }
 }
 
-async fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+async fn eventually(description: &str, mut condition: impl FnMut() -> bool) {
     let poll = async {
-        while !holds() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(30), poll).await.unwrap_or_else(|_| panic!("timed out: {what}"));
+    tokio::time::timeout(Duration::from_secs(30), poll).await.unwrap_or_else(|_| panic!("timed out: {description}"));
 }
 
 /// Waits until all the Pod's volumes are usable.
@@ -169,7 +169,7 @@ fn pod(uid: &str, mut spec: Value) -> Arc<Pod> {
     serde_json::from_value(json!({"metadata": {"name": "p", "namespace": "n", "uid": uid}, "spec": spec})).unwrap()
 }
 
-fn with_claim(uid: &str, security_context: Value) -> Arc<Pod> {
+fn pod_with_claim(uid: &str, security_context: Value) -> Arc<Pod> {
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
     pod(uid, json!({"volumes": volumes, "securityContext": security_context}))
 }
@@ -194,14 +194,14 @@ async fn volumes_converge_after_a_panic() {
     assert_eq!(fixture.mounts(&pod, &mount(&manager, &pod).await).unwrap(), [scratch.as_path()]);
     assert_eq!(read(scratch.join("data")), "rows");
 
-    // A Pod that the new actor was never told about is still cleaned up.
+    // A Pod that the new actor has never seen is still cleaned up.
     manager.inject_panic().await;
     manager.tear_down("u").await.unwrap();
     assert!(!scratch.exists());
 }
 
 #[tokio::test]
-async fn each_volume_succeeds_or_fails_alone() {
+async fn volumes_succeed_or_fail_independently() {
     let fixture = Fixture::new();
     let manager = fixture.start();
     let volumes = json!([
@@ -211,7 +211,7 @@ async fn each_volume_succeeds_or_fails_alone() {
     ]);
     let pod = pod("u", json!({"volumes": volumes}));
     manager.refresh(&pod).await.unwrap();
-    fixture.reports("MountVolume.SetUp failed for volume \"late\" : configmap \"m\" not found").await;
+    fixture.wait_for_event("MountVolume.SetUp failed for volume \"late\" : configmap \"m\" not found").await;
 
     let empty_dir = async {
         while !manager.mounted().await.unwrap()["u"].contains_key("works") {
@@ -220,10 +220,10 @@ async fn each_volume_succeeds_or_fails_alone() {
     };
     tokio::time::timeout(Duration::from_secs(30), empty_dir).await.unwrap();
 
-    // The retry needs no further request, and wakes the worker.
-    fixture.api.woken.lock().clear();
+    // The retry needs no further request, and notifies the worker.
+    fixture.api.notified.lock().clear();
     fixture.put("configmap/m", json!({"data": {"a": "1"}}));
-    eventually("the retry", || fixture.api.woken.lock().len() == 1).await;
+    eventually("the retry", || fixture.api.notified.lock().len() == 1).await;
     assert_eq!(manager.all(&pod).await.unwrap_err().to_string(), "unmounted volumes=[hangs]");
 
     manager.tear_down("u").await.unwrap();
@@ -242,7 +242,7 @@ async fn a_volume_outlives_its_config_map_and_the_kubelet() {
     for manager in [manager, fixture.start()] {
         assert_eq!(read(manager.all(&pod).await.unwrap()["v"].path.join("a")), "old");
     }
-    fixture.reports("configmap \"m\" not found").await;
+    fixture.wait_for_event("configmap \"m\" not found").await;
 }
 
 #[tokio::test]
@@ -294,14 +294,14 @@ async fn teardown_leaves_the_data_of_every_persistent_volume_type() {
 #[tokio::test]
 async fn a_missing_directory_is_never_recreated() {
     let fixture = Fixture::new();
-    let (pod, data) = (with_claim("u", Value::Null), fixture.path("local-path/data"));
+    let (pod, data) = (pod_with_claim("u", Value::Null), fixture.path("local-path/data"));
     fixture.bind("c", local_path("data"));
     let volumes = mount(&fixture.start(), &pod).await;
     fs::remove_dir_all(&data).unwrap();
     assert!(fixture.mounts(&pod, &volumes).unwrap_err().to_string().ends_with("does not exist"));
     let restarted = fixture.start();
     restarted.all(&pod).await.unwrap_err();
-    fixture.reports(&format!("MountVolume.SetUp failed for volume \"pv\" : path {data:?} does not exist")).await;
+    fixture.wait_for_event(&format!("MountVolume.SetUp failed for volume \"pv\" : path {data:?} does not exist")).await;
     assert!(!data.exists());
 }
 
@@ -323,7 +323,7 @@ async fn fs_group_is_applied_by_the_first_user_according_to_its_policy() {
     let fixture = Fixture::new();
     let rows = fixture.path("local-path/data/rows");
     let group = || fs::metadata(&rows).unwrap().gid();
-    let always = |uid| with_claim(uid, json!({"fsGroup": 4711}));
+    let always = |uid| pod_with_claim(uid, json!({"fsGroup": 4711}));
     fixture.bind("c", local_path("data"));
     mount(&fixture.start(), &always("first")).await;
     assert_eq!((group(), fs::metadata(&rows).unwrap().mode() & 0o660), (4711, 0o660));
@@ -337,7 +337,7 @@ async fn fs_group_is_applied_by_the_first_user_according_to_its_policy() {
 
     manager.tear_down("first").await.unwrap();
     manager.tear_down("second").await.unwrap();
-    mount(&manager, &with_claim("third", json!({"fsGroup": 4711, "fsGroupChangePolicy": "OnRootMismatch"}))).await;
+    mount(&manager, &pod_with_claim("third", json!({"fsGroup": 4711, "fsGroupChangePolicy": "OnRootMismatch"}))).await;
     assert_eq!(group(), 1);
     manager.tear_down("third").await.unwrap();
     mount(&manager, &always("fourth")).await;
@@ -352,12 +352,12 @@ async fn an_ephemeral_volume_needs_a_claim_that_its_pod_owns() {
     fixture.bind("p-v", local_path("data"));
     assert_eq!(read(mount(&manager, &pod("owner", spec.clone())).await["v"].path.join("rows")), "precious");
     manager.all(&pod("stranger", spec)).await.unwrap_err();
-    fixture.reports("PVC n/p-v was not created for pod n/p (pod is not owner)").await;
+    fixture.wait_for_event("PVC n/p-v was not created for pod n/p (pod is not owner)").await;
 }
 
 #[tokio::test]
 async fn an_unusable_persistent_volume_is_reported() {
-    let with = |field: &str, value: Value| {
+    let spec_with = |field: &str, value: Value| {
         let mut spec = local_path("data");
         spec[field] = value;
         spec
@@ -368,19 +368,22 @@ async fn an_unusable_persistent_volume_is_reported() {
         (local_path(".."), "invalid volumeHandle \"..\": must be a single path component"),
         (json!({"csi": {"driver": "ebs", "volumeHandle": "x"}}), "the CSI driver ebs is not supported"),
         (json!({"nfs": {"server": "s", "path": "/"}}), "the volume type nfs is not supported"),
-        (with("mountOptions", json!(["noatime"])), "mount options are not supported for this volume type: noatime"),
-        (with("volumeMode", json!("Block")), "volume v has volumeMode Block, but is specified in volumeMounts"),
-        (with("claimRef", json!({"uid": "other"})), "UID other does not point to claim.UID claim-uid"),
         (
-            with("nodeAffinity", json!({"required": {"nodeSelectorTerms": zone_b}})),
+            spec_with("mountOptions", json!(["noatime"])),
+            "mount options are not supported for this volume type: noatime",
+        ),
+        (spec_with("volumeMode", json!("Block")), "volume v has volumeMode Block, but is specified in volumeMounts"),
+        (spec_with("claimRef", json!({"uid": "other"})), "UID other does not point to claim.UID claim-uid"),
+        (
+            spec_with("nodeAffinity", json!({"required": {"nodeSelectorTerms": zone_b}})),
             "MountVolume.NodeAffinity check failed for volume \"pv\" : no matching NodeSelectorTerms",
         ),
     ] {
         let fixture = Fixture::new();
         fixture.bind("c", spec);
         let manager = fixture.start();
-        manager.all(&with_claim("u", Value::Null)).await.unwrap_err();
-        fixture.reports(message).await;
+        manager.all(&pod_with_claim("u", Value::Null)).await.unwrap_err();
+        fixture.wait_for_event(message).await;
     }
 }
 
@@ -389,15 +392,15 @@ async fn unbound_claims_block_devices_and_a_disabled_driver_are_reported() {
     let fixture = Fixture::new();
     let manager = fixture.start_with(None);
     fixture.put("pvc/c", json!({"status": {"phase": "Pending"}}));
-    manager.refresh(&with_claim("u", Value::Null)).await.unwrap();
-    fixture.reports("failed to process volumes=[v]: error processing PVC n/c: PVC is not bound").await;
+    manager.refresh(&pod_with_claim("u", Value::Null)).await.unwrap();
+    fixture.wait_for_event("failed to process volumes=[v]: error processing PVC n/c: PVC is not bound").await;
 
     fixture.bind("c", local_path("data"));
-    fixture.reports("the kubelet has no --local-path-dir").await;
+    fixture.wait_for_event("the kubelet has no --local-path-dir").await;
 
     fixture.bind("c", json!({"local": {"path": "/dev/sdb"}, "volumeMode": "Block"}));
     let containers = json!([{"name": "c", "volumeDevices": [{"name": "v", "devicePath": "/dev/v"}]}]);
     let volumes = json!([{"name": "v", "persistentVolumeClaim": {"claimName": "c"}}]);
     manager.all(&pod("block", json!({"containers": containers, "volumes": volumes}))).await.unwrap_err();
-    fixture.reports("volumeMode Block is supported only for CSI drivers").await;
+    fixture.wait_for_event("volumeMode Block is supported only for CSI drivers").await;
 }

@@ -2,7 +2,7 @@
 //!
 //! A Pod worker hands its Pod to the node's [`VolumeManager`], which sets up each volume through its plugin, refreshes
 //! the ones that follow API objects, and retries failures volume by volume. [`VolumeRoot`] is the layout on disk:
-//! everything of a Pod is below `<root-dir>/pods/<uid>`, as upstream has it.
+//! all files of a Pod are below `<root-dir>/pods/<uid>`, as upstream has it.
 
 mod atomic;
 mod certificates;
@@ -12,7 +12,7 @@ mod devices;
 mod empty_dir;
 mod host_path;
 mod manager;
-mod mounted;
+mod mountinfo;
 mod mounts;
 mod needs;
 mod nested;
@@ -35,8 +35,8 @@ pub use devices::devices;
 pub use manager::{Dependencies, VolumeManager};
 pub use needs::warm;
 pub use root::VolumeRoot;
-pub(crate) use root::make_closed;
-pub use volume::{Claimed, Kind, Mounted, Standing, Volumes};
+pub(crate) use root::create_private_dir;
+pub use volume::{ClaimRef, Kind, Mounted, Standing, Volumes};
 
 #[cfg(test)]
 mod identity_tests;

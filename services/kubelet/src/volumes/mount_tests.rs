@@ -27,7 +27,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        mounted::unmount_below(self.dir.path()).unwrap();
+        mountinfo::unmount_below(self.dir.path()).unwrap();
     }
 }
 
@@ -36,8 +36,8 @@ fn bind(from: &Path, to: &Path) {
 }
 
 fn mounts_at(path: &Path) -> usize {
-    let all = fs::read_to_string("/proc/self/mountinfo").unwrap();
-    all.lines().filter(|line| line.split(' ').nth(4) == path.to_str()).count()
+    let mountinfo = fs::read_to_string("/proc/self/mountinfo").unwrap();
+    mountinfo.lines().filter(|line| line.split(' ').nth(4) == path.to_str()).count()
 }
 
 fn read(path: PathBuf) -> String {
@@ -58,8 +58,8 @@ fn mounted_sources_outlive_the_pod() {
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
     subpath::prepare(&node.path("srv"), "x", &node.path("kubelet/pods/u/volume-subpaths/v/c/0")).unwrap();
-    let brought = node.directory("data/pods/u/volumes/kubernetes.io~empty-dir/e/in");
-    bind(&node.path("srv"), &brought);
+    let bind_target = node.directory("data/pods/u/volumes/kubernetes.io~empty-dir/e/in");
+    bind(&node.path("srv"), &bind_target);
     root.tear_down("u").unwrap();
     assert_eq!(read(node.path("srv/x/data")), "kept");
     assert!(!node.path("data/pods/u").exists());
@@ -72,7 +72,7 @@ fn a_mount_during_removal_is_not_deleted() {
     bind(&node.path("srv"), &node.directory("pod/a/b"));
     symlink(node.path("srv"), node.path("pod/link")).unwrap();
     assert!(removal::remove(&node.path("pod")).is_err());
-    mounted::unmount_below(&node.path("pod")).unwrap();
+    mountinfo::unmount_below(&node.path("pod")).unwrap();
     removal::remove(&node.path("pod")).unwrap();
     assert_eq!(read(node.path("srv/data")), "kept");
     assert!(!node.path("pod").exists());
@@ -81,10 +81,10 @@ fn a_mount_during_removal_is_not_deleted() {
 #[test]
 fn deep_trees_are_removed() {
     let node = Node::new();
-    let mut at = nix::fcntl::open(&node.directory("pod/deep"), nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
+    let mut dir_fd = nix::fcntl::open(&node.directory("pod/deep"), nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
     for _ in 0..5000 {
-        nix::sys::stat::mkdirat(&at, "d", Mode::S_IRWXU).unwrap();
-        at = nix::fcntl::openat(&at, "d", nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
+        nix::sys::stat::mkdirat(&dir_fd, "d", Mode::S_IRWXU).unwrap();
+        dir_fd = nix::fcntl::openat(&dir_fd, "d", nix::fcntl::OFlag::O_PATH, Mode::empty()).unwrap();
     }
     fs::write(node.path("pod/..removed-1"), "of the Pod").unwrap();
     removal::remove(&node.path("pod")).unwrap();
@@ -102,7 +102,7 @@ fn host_submounts_of_a_source_stay_mounted() {
     let mount_point = subpath::prepare(&srv, "x", &root.pod_dir("u").join("volume-subpaths/v/c/0")).unwrap();
     let inner = node.directory("srv/x/disk");
     mount(Some("tmpfs"), &inner, Some("tmpfs"), MsFlags::empty(), None::<&str>).unwrap();
-    assert_eq!(mounts_at(&mount_point.join("disk")), 1, "a bind mount shares what comes later");
+    assert_eq!(mounts_at(&mount_point.join("disk")), 1, "later submounts propagate to the bind mount");
     root.tear_down("u").unwrap();
     assert_eq!(mounts_at(&inner), 1);
 }
@@ -132,7 +132,7 @@ fn a_sub_path_stays_in_its_volume() {
     assert_eq!(fs::read_dir(node.path("other")).unwrap().count(), 0);
     fs::set_permissions(&volume, fs::Permissions::from_mode(0o2777)).unwrap();
     let mount_point = subpath::prepare(&volume, "in/side", &node.path("place/in")).unwrap();
-    assert_eq!(mode(&volume.join("in/side")), 0o2777, "as its volume");
+    assert_eq!(mode(&volume.join("in/side")), 0o2777, "same mode as its volume");
     fs::write(volume.join("in/side/f"), "seen").unwrap();
     assert_eq!(read(mount_point.join("f")), "seen");
 }
@@ -192,12 +192,12 @@ fn pod_directories_are_private() {
     }
     let root = VolumeRoot::open(&node.path("kubelet")).unwrap();
     root.make_pod_dirs("u").unwrap();
-    let fresh = VolumeRoot::open(&node.path("new/kubelet")).unwrap();
-    fresh.make_pod_dirs("w").unwrap();
-    let mut all = vec![node.path("kubelet/pods"), root.pod_dir("u"), old];
-    all.extend([node.path("new/kubelet"), node.path("new/kubelet/pods"), fresh.pod_dir("w")]);
-    all.extend(["volumes", "plugins", "containers"].map(|name| fresh.pod_dir("w").join(name)));
-    for path in all {
+    let new_root = VolumeRoot::open(&node.path("new/kubelet")).unwrap();
+    new_root.make_pod_dirs("w").unwrap();
+    let mut paths = vec![node.path("kubelet/pods"), root.pod_dir("u"), old];
+    paths.extend([node.path("new/kubelet"), node.path("new/kubelet/pods"), new_root.pod_dir("w")]);
+    paths.extend(["volumes", "plugins", "containers"].map(|name| new_root.pod_dir("w").join(name)));
+    for path in paths {
         assert_eq!(mode(&path) & 0o027, 0, "{}", path.display());
     }
 }

@@ -1,4 +1,4 @@
-//! From a container's volumeMounts to what the runtime binds.
+//! Converts a container's volumeMounts to CRI mounts.
 
 use super::{Kind, Mounted, VolumeRoot, Volumes, nested, subpath};
 use crate::error::{Error, Result};
@@ -14,9 +14,9 @@ impl VolumeRoot {
     pub fn mounts(&self, pod: &Pod, container: &Container, volumes: &Volumes, env: &Env) -> Result<Vec<pb::Mount>> {
         let mut mounts = Vec::new();
         let mut projected = Vec::new();
-        let mut own_hosts = false;
+        let mut mounts_etc_hosts = false;
         for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
-            own_hosts |= mount.mount_path == "/etc/hosts";
+            mounts_etc_hosts |= mount.mount_path == "/etc/hosts";
             if let Some(image) = crate::pod::spec::image_volumes::mount(pod, mount, env)? {
                 mounts.push(image);
                 continue;
@@ -30,10 +30,10 @@ impl VolumeRoot {
             if volume.kind == Kind::Projected {
                 projected.push(index);
             }
-            mounts.push(self.one_mount(pod, container, index, mount, volume, env)?);
+            mounts.push(self.build_mount(pod, container, index, mount, volume, env)?);
         }
         let hosts = self.hosts_file(view::uid(pod));
-        if !own_hosts && hosts.exists() {
+        if !mounts_etc_hosts && hosts.exists() {
             mounts.push(pb::Mount {
                 container_path: "/etc/hosts".into(),
                 host_path: hosts.to_string_lossy().into_owned(),
@@ -49,7 +49,7 @@ impl VolumeRoot {
         self.pod_dir(uid).join("etc-hosts")
     }
 
-    fn one_mount(
+    fn build_mount(
         &self,
         pod: &Pod,
         container: &Container,
@@ -62,7 +62,7 @@ impl VolumeRoot {
         if volume.kind == Kind::Persistent && !volume.path.is_dir() {
             return Err(Error::Pod(format!("volume \"{}\": path {:?} does not exist", mount.name, volume.path)));
         }
-        let sub = match mount.sub_path_expr.as_deref().filter(|expr| !expr.is_empty()) {
+        let sub_path = match mount.sub_path_expr.as_deref().filter(|expr| !expr.is_empty()) {
             Some(expr) => {
                 let expanded = expand(expr, |name| env.get(name).cloned());
                 if expanded.contains("$(") {
@@ -72,22 +72,24 @@ impl VolumeRoot {
             }
             None => mount.sub_path.clone().unwrap_or_default(),
         };
-        let path = if sub.is_empty() {
+        let path = if sub_path.is_empty() {
             volume.path.clone()
         } else {
             let mount_point =
                 self.pod_dir(view::uid(pod)).join("volume-subpaths").join(&mount.name).join(&container.name);
-            subpath::prepare(&volume.path, &sub, &mount_point.join(index.to_string())).map_err(|error| match error {
-                Error::Pod(_) => error,
-                other => {
-                    // The error has details of the node, which must not be exposed to the user.
-                    tracing::warn!(error = %other, "subPath");
-                    Error::Pod(format!(
-                        "failed to prepare subPath for volumeMount \"{}\" of container \"{}\"",
-                        mount.name, container.name
-                    ))
-                }
-            })?
+            subpath::prepare(&volume.path, &sub_path, &mount_point.join(index.to_string())).map_err(
+                |error| match error {
+                    Error::Pod(_) => error,
+                    other => {
+                        // The error has details of the node, which must not be exposed to the user.
+                        tracing::warn!(error = %other, "failed to prepare subPath");
+                        Error::Pod(format!(
+                            "failed to prepare subPath for volumeMount \"{}\" of container \"{}\"",
+                            mount.name, container.name
+                        ))
+                    }
+                },
+            )?
         };
         let propagation = match mount.mount_propagation.as_deref() {
             Some("HostToContainer") => pb::MountPropagation::PropagationHostToContainer,

@@ -41,7 +41,7 @@ pub(super) fn tokens(pod: &Pod) -> impl Iterator<Item = &ServiceAccountTokenProj
 
 /// Prefetches the volumes' ConfigMaps and Secrets. Errors are reported later, when a volume needs the object.
 pub async fn warm(pod: &Pod, objects: &dyn Objects) {
-    let maps: BTreeSet<&str> = volumes(pod)
+    let config_maps: BTreeSet<&str> = volumes(pod)
         .filter_map(|volume| Some(volume.config_map.as_ref()?.name.as_str()))
         .chain(projections(pod).filter_map(|part| Some(part.config_map.as_ref()?.name.as_str())))
         .collect();
@@ -49,5 +49,5 @@ pub async fn warm(pod: &Pod, objects: &dyn Objects) {
         .filter_map(|volume| volume.secret.as_ref()?.secret_name.as_deref())
         .chain(projections(pod).filter_map(|part| Some(part.secret.as_ref()?.name.as_str())))
         .collect();
-    crate::api::warm(objects, view::namespace(pod), maps, secrets).await;
+    crate::api::warm(objects, view::namespace(pod), config_maps, secrets).await;
 }

@@ -10,7 +10,7 @@ use std::path::{Component, Path, PathBuf};
 use trireme_proto::runtime::v1 as pb;
 
 /// The sticky bit marks a file as a mount point: the API allows no projected file to have it.
-const PLACEHOLDER: u32 = 0o1000;
+const PLACEHOLDER_MODE: u32 = 0o1000;
 
 /// Creates, in the source of `mounts[outer]`, a mount point for each mount directly below it.
 pub(super) fn make_mount_points(mounts: &[pb::Mount], outer: usize) -> Result<()> {
@@ -33,7 +33,7 @@ pub(super) fn make_mount_points(mounts: &[pb::Mount], outer: usize) -> Result<()
 
 /// Whether a file in a volume is only a mount point.
 pub(super) fn is_placeholder(path: &Path) -> bool {
-    fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file() && meta.mode() & PLACEHOLDER != 0)
+    fs::symlink_metadata(path).is_ok_and(|meta| meta.is_file() && meta.mode() & PLACEHOLDER_MODE != 0)
 }
 
 fn create(root: &Path, relative: &Path, is_dir: bool) -> std::io::Result<()> {
@@ -48,7 +48,7 @@ fn create(root: &Path, relative: &Path, is_dir: bool) -> std::io::Result<()> {
             fs::create_dir(&path)?;
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
         } else {
-            fs::OpenOptions::new().write(true).create_new(true).mode(PLACEHOLDER).open(&path)?;
+            fs::OpenOptions::new().write(true).create_new(true).mode(PLACEHOLDER_MODE).open(&path)?;
         }
     }
     Ok(())

@@ -5,7 +5,7 @@ use super::volume::{Mounted, Volumes};
 use super::{Credentials, VolumeRoot, claim, needs, plugins};
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use crate::pod::view;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use serde_json::Value;
@@ -34,20 +34,21 @@ pub(super) async fn prepare(
         ))
     })?;
     let persistent_volume = bound.as_ref().map(|bound| bound.claimed.volume.clone());
-    let shown = persistent_volume.as_deref().unwrap_or(name);
+    let display_name = persistent_volume.as_deref().unwrap_or(name);
     if let Some(bound) = &bound {
         let checked = claim::check_node_affinity(&bound.spec, request.objects).await;
-        checked.map_err(|error| failed("NodeAffinity check", shown, &error))?;
+        checked.map_err(|error| mount_error("NodeAffinity check", display_name, &error))?;
     }
     let source = bound.as_ref().map_or(Source::Inline(volume), Source::Persistent);
     for plugin in plugins {
-        let mounter = plugin.prepare(source, &mut request).await.map_err(|error| failed("SetUp", shown, &error))?;
+        let mounter =
+            plugin.prepare(source, &mut request).await.map_err(|error| mount_error("SetUp", display_name, &error))?;
         if let Some(mounter) = mounter {
             return Ok(Prepared { plugin: plugin.clone(), persistent_volume, volume: name.clone(), mounter });
         }
     }
     let unsupported = Error::Pod(format!("no volume plugin matched: {} is not supported", describe(source)));
-    Err(failed("SetUp", shown, &unsupported))
+    Err(mount_error("SetUp", display_name, &unsupported))
 }
 
 impl Prepared {
@@ -55,11 +56,11 @@ impl Prepared {
     pub(super) fn set_up(&self, root: &VolumeRoot, uid: &str, sharing: Sharing) -> Result<Mounted> {
         let dir = root.plugin_dir(uid, self.plugin.name()).join(&self.volume);
         let outcome = root.make_pod_dirs(uid).and_then(|()| self.mounter.set_up(&dir, sharing));
-        outcome.map_err(|error| failed("SetUp", self.persistent_volume.as_ref().unwrap_or(&self.volume), &error))
+        outcome.map_err(|error| mount_error("SetUp", self.persistent_volume.as_ref().unwrap_or(&self.volume), &error))
     }
 }
 
-fn failed(step: &str, volume: &str, error: &Error) -> Error {
+fn mount_error(step: &str, volume: &str, error: &Error) -> Error {
     Error::Pod(format!("MountVolume.{step} failed for volume \"{volume}\" : {error}"))
 }
 
@@ -74,8 +75,8 @@ fn describe(source: Source<'_>) -> String {
     if let Value::String(driver) = &fields["csi"]["driver"] {
         return format!("the CSI driver {driver}");
     }
-    let mut all = fields.as_object().into_iter().flatten();
-    match all.find(|(field, value)| value.is_object() && !NOT_SOURCES.contains(&field.as_str())) {
+    let mut entries = fields.as_object().into_iter().flatten();
+    match entries.find(|(field, value)| value.is_object() && !NOT_SOURCES.contains(&field.as_str())) {
         Some((field, _)) => format!("the volume type {field}"),
         None => "a volume without a source".to_owned(),
     }
@@ -87,7 +88,7 @@ impl VolumeRoot {
     pub async fn set_up(
         &self,
         pod: &Pod,
-        downward_values: &Surroundings,
+        downward_values: &DownwardValues,
         objects: &dyn Objects,
         mut credentials: Option<&mut Credentials>,
     ) -> Result<Volumes> {

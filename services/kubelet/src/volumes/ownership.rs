@@ -14,7 +14,7 @@ pub(super) fn fs_group(pod: &Pod) -> Result<Option<u32>> {
     u32::try_from(group).map(Some).map_err(|_| Error::Pod(format!("fsGroup {group} is out of range")))
 }
 
-/// How a Pod wants its persistent volumes owned.
+/// A Pod's ownership settings for its persistent volumes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct FsGroup {
     group: u32,
@@ -22,7 +22,7 @@ pub(super) struct FsGroup {
 }
 
 impl FsGroup {
-    pub(super) fn of(pod: &Pod) -> Result<Option<Self>> {
+    pub(super) fn from_pod(pod: &Pod) -> Result<Option<Self>> {
         let policy = spec(pod).security_context.as_ref().and_then(|context| context.fs_group_change_policy.as_deref());
         Ok(fs_group(pod)?.map(|group| Self { group, on_root_mismatch: policy == Some("OnRootMismatch") }))
     }
@@ -34,12 +34,12 @@ impl FsGroup {
         if self.on_root_mismatch && meta.gid() == self.group && meta.mode() & ROOT_MODE == ROOT_MODE {
             return Ok(());
         }
-        give_to_group(root, Some(self.group), false)
+        apply_group(root, Some(self.group), false)
     }
 }
 
 /// Makes the directory itself accessible to any container user. Its group and setgid bit are preserved.
-pub(super) fn open_to_all(path: &Path) -> Result<()> {
+pub(super) fn make_world_writable(path: &Path) -> Result<()> {
     let mode = fs::metadata(path).map_err(|error| Error::io("stat", path, error))?.mode();
     if mode & 0o777 == 0o777 {
         return Ok(());
@@ -49,23 +49,23 @@ pub(super) fn open_to_all(path: &Path) -> Result<()> {
 }
 
 /// The mode of a file, with read access for `group` if it is set.
-pub(super) fn with_group(mode: u32, group: Option<u32>) -> u32 {
+pub(super) fn group_readable_mode(mode: u32, group: Option<u32>) -> u32 {
     if group.is_some() { mode | 0o440 } else { mode }
 }
 
-/// Gives the tree at `path` to `group`, if there is one, without following symbolic links. A directory comes after its
-/// contents, so a root with the right group means that the walk was completed.
-pub(super) fn give_to_group(path: &Path, group: Option<u32>, read_only: bool) -> Result<()> {
+/// Changes the group of the tree at `path` to `group`, if there is one, without following symbolic links. A directory
+/// is changed after its contents, so a root with the right group means that the walk was completed.
+pub(super) fn apply_group(path: &Path, group: Option<u32>, read_only: bool) -> Result<()> {
     let Some(group) = group else { return Ok(()) };
     let meta = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         other => other.map_err(|error| Error::io("stat", path, error))?,
     };
-    let mut mode = with_group(meta.mode(), Some(group)) | if read_only { 0 } else { 0o660 };
+    let mut mode = group_readable_mode(meta.mode(), Some(group)) | if read_only { 0 } else { 0o660 };
     if meta.is_dir() {
         mode |= 0o2000 | 0o110;
         for entry in fs::read_dir(path).map_err(|error| Error::io("read", path, error))?.flatten() {
-            give_to_group(&entry.path(), Some(group), read_only)?;
+            apply_group(&entry.path(), Some(group), read_only)?;
         }
     }
     lchown(path, None, Some(group)).map_err(|error| Error::io("change the group of", path, error))?;

@@ -5,7 +5,7 @@ use super::credentials::Credentials;
 use super::trust;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::fields::{self, Surroundings};
+use crate::pod::fields::{self, DownwardValues};
 use crate::pod::view::spec;
 use k8s_openapi::api::core::v1::{
     ConfigMap, ConfigMapVolumeSource, Container, DownwardAPIVolumeFile, DownwardAPIVolumeSource, KeyToPath, Pod,
@@ -29,7 +29,7 @@ const DEFAULT_MODE: i32 = 0o644;
 /// Where the contents come from.
 pub(super) struct Sources<'a> {
     pub(super) pod: &'a Pod,
-    pub(super) downward_values: &'a Surroundings,
+    pub(super) downward_values: &'a DownwardValues,
     pub(super) objects: &'a dyn Objects,
     /// If `None`, tokens and certificates are left out.
     pub(super) credentials: Option<&'a mut Credentials>,
@@ -107,8 +107,8 @@ impl Sources<'_> {
                     payload.insert(source.path.clone(), token);
                 }
             } else if let Some(source) = &part.cluster_trust_bundle {
-                let anchors = trust::anchors(source, self.objects).await?;
-                payload.insert(source.path.clone(), self.guarded(anchors, mode));
+                let anchors = trust::trust_anchors(source, self.objects).await?;
+                payload.insert(source.path.clone(), self.restricted_file(anchors, mode));
             } else if let Some(source) = &part.pod_certificate {
                 payload.extend(self.certificate(index, source, mode).await?);
             } else {
@@ -121,7 +121,7 @@ impl Sources<'_> {
     async fn token(&mut self, source: &ServiceAccountTokenProjection, mode: i32) -> Result<Option<File>> {
         let Some(credentials) = self.credentials.as_deref_mut() else { return Ok(None) };
         let token = credentials.tokens.get(self.pod, source, self.objects).await?;
-        Ok(Some(self.guarded(token.into_bytes(), mode)))
+        Ok(Some(self.restricted_file(token.into_bytes(), mode)))
     }
 
     /// The key, the certificate chain and the bundle of both, at the specified paths.
@@ -134,13 +134,14 @@ impl Sources<'_> {
             (&source.key_path, key),
             (&source.certificate_chain_path, chain),
         ];
-        let named = files.into_iter().filter_map(|(path, text)| Some((path.clone().filter(|p| !p.is_empty())?, text)));
-        Ok(named.map(|(path, text)| (path, self.guarded(text.into_bytes(), mode))).collect())
+        let requested =
+            files.into_iter().filter_map(|(path, text)| Some((path.clone().filter(|p| !p.is_empty())?, text)));
+        Ok(requested.map(|(path, text)| (path, self.restricted_file(text.into_bytes(), mode))).collect())
     }
 
     /// A file restricted to the containers' common user or the Pod's `fsGroup`. Without either, it gets `mode`.
-    fn guarded(&self, data: Vec<u8>, mode: i32) -> File {
-        let owner = only_user(self.pod);
+    fn restricted_file(&self, data: Vec<u8>, mode: i32) -> File {
+        let owner = common_user(self.pod);
         let group = spec(self.pod).security_context.as_ref().and_then(|context| context.fs_group);
         let mode = if owner.is_some() || group.is_some() { 0o600 } else { mode };
         File { owner, ..file(data, mode) }
@@ -148,13 +149,13 @@ impl Sources<'_> {
 }
 
 /// The user that all of the Pod's containers run as, if each has the same one specified.
-fn only_user(pod: &Pod) -> Option<u32> {
-    let of_pod = spec(pod).security_context.as_ref().and_then(|context| context.run_as_user);
+fn common_user(pod: &Pod) -> Option<u32> {
+    let pod_user = spec(pod).security_context.as_ref().and_then(|context| context.run_as_user);
     let mut users = spec(pod)
         .containers
         .iter()
         .chain(spec(pod).init_containers.iter().flatten())
-        .map(|container| container.security_context.as_ref().and_then(|context| context.run_as_user).or(of_pod));
+        .map(|container| container.security_context.as_ref().and_then(|context| context.run_as_user).or(pod_user));
     let first = users.next()??;
     users.all(|user| user == Some(first)).then(|| u32::try_from(first).ok()).flatten()
 }

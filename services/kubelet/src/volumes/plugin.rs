@@ -7,11 +7,11 @@
 
 use super::claim::BoundVolume;
 use super::credentials::Credentials;
-use super::mounted;
+use super::mountinfo;
 use super::volume::Mounted;
 use crate::api::Objects;
 use crate::error::Result;
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use std::path::Path;
@@ -29,7 +29,7 @@ pub(super) enum Source<'a> {
 /// The inputs of [`Plugin::prepare`].
 pub(super) struct Request<'a> {
     pub(super) pod: &'a Pod,
-    pub(super) downward_values: &'a Surroundings,
+    pub(super) downward_values: &'a DownwardValues,
     pub(super) objects: &'a dyn Objects,
     /// Without it, tokens and certificates are left out.
     pub(super) credentials: Option<&'a mut Credentials>,
@@ -64,11 +64,11 @@ pub(super) trait Plugin: Send + Sync {
 
     /// Releases the volume before the Pod's directory is removed. May block.
     fn tear_down(&self, dir: &Path, _sharing: Sharing) -> Result<()> {
-        if dir.exists() { mounted::unmount_below(dir) } else { Ok(()) }
+        if dir.exists() { mountinfo::unmount_below(dir) } else { Ok(()) }
     }
 }
 
-/// The work on the node for one volume of one Pod.
+/// Performs the node-side setup of one volume of one Pod.
 pub(super) trait Mounter: Send {
     /// Sets the volume up or refreshes it. `dir` is reserved for it and may not exist yet. Must be idempotent.
     fn set_up(&self, dir: &Path, sharing: Sharing) -> Result<Mounted>;

@@ -13,25 +13,25 @@ use std::path::Path;
 
 /// The maximum recursion depth, with one open descriptor per level. Deeper directories are first moved to the top, so
 /// that a Pod's nesting cannot exhaust file descriptors.
-const DEEP: usize = 32;
+const MAX_DEPTH: usize = 32;
 
 /// Removes `dir` recursively.
 pub(super) fn remove(dir: &Path) -> nix::Result<()> {
     let (Some(parent), Some(name)) = (dir.parent(), dir.file_name()) else { return Err(Errno::EINVAL) };
     let parent = nix::fcntl::open(parent, OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC, Mode::empty())?;
-    let top = enter(parent.as_fd(), name)?;
-    let mut lifted = 0;
+    let top = open_dir(parent.as_fd(), name)?;
+    let mut moved = 0;
     loop {
-        let before = lifted;
-        empty(&top, &top, DEEP, &mut lifted)?;
-        if lifted == before {
+        let before = moved;
+        remove_contents(&top, &top, MAX_DEPTH, &mut moved)?;
+        if moved == before {
             break;
         }
     }
     unlinkat(&parent, name, UnlinkatFlags::RemoveDir)
 }
 
-fn enter(parent: BorrowedFd<'_>, name: &OsStr) -> nix::Result<OwnedFd> {
+fn open_dir(parent: BorrowedFd<'_>, name: &OsStr) -> nix::Result<OwnedFd> {
     let how = OpenHow::new()
         .flags(OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC)
         .resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_XDEV | ResolveFlag::RESOLVE_NO_SYMLINKS);
@@ -43,31 +43,31 @@ fn enter(parent: BorrowedFd<'_>, name: &OsStr) -> nix::Result<OwnedFd> {
     }
 }
 
-fn empty(dir: &OwnedFd, top: &OwnedFd, deep: usize, lifted: &mut u64) -> nix::Result<()> {
-    let system = |error: std::io::Error| error.raw_os_error().map_or(Errno::EIO, Errno::from_raw);
-    for entry in std::fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd())).map_err(system)? {
-        let name = entry.map_err(system)?.file_name();
+fn remove_contents(dir: &OwnedFd, top: &OwnedFd, depth_left: usize, moved: &mut u64) -> nix::Result<()> {
+    let to_errno = |error: std::io::Error| error.raw_os_error().map_or(Errno::EIO, Errno::from_raw);
+    for entry in std::fs::read_dir(format!("/proc/self/fd/{}", dir.as_raw_fd())).map_err(to_errno)? {
+        let name = entry.map_err(to_errno)?.file_name();
         let name = name.as_os_str();
         match unlinkat(dir, name, UnlinkatFlags::NoRemoveDir) {
             Ok(()) | Err(Errno::ENOENT) => {}
             // POSIX specifies EPERM for a directory.
-            Err(Errno::EISDIR | Errno::EPERM) => remove_dir(dir, name, top, deep, lifted)?,
+            Err(Errno::EISDIR | Errno::EPERM) => remove_dir(dir, name, top, depth_left, moved)?,
             Err(errno) => return Err(errno),
         }
     }
     Ok(())
 }
 
-fn remove_dir(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, deep: usize, lifted: &mut u64) -> nix::Result<()> {
+fn remove_dir(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, depth_left: usize, moved: &mut u64) -> nix::Result<()> {
     match unlinkat(dir, name, UnlinkatFlags::RemoveDir) {
         Err(Errno::ENOTEMPTY | Errno::EEXIST) => {}
         Ok(()) | Err(Errno::ENOENT) => return Ok(()),
         Err(errno) => return Err(errno),
     }
-    if deep == 0 {
-        return lift(dir, name, top, lifted);
+    if depth_left == 0 {
+        return move_to_top(dir, name, top, moved);
     }
-    empty(&enter(dir.as_fd(), name)?, top, deep - 1, lifted)?;
+    remove_contents(&open_dir(dir.as_fd(), name)?, top, depth_left - 1, moved)?;
     match unlinkat(dir, name, UnlinkatFlags::RemoveDir) {
         Ok(()) | Err(Errno::ENOENT) => Ok(()),
         // A process is still writing there. The next attempt removes the rest.
@@ -75,11 +75,11 @@ fn remove_dir(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, deep: usize, lifted: &
     }
 }
 
-fn lift(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, lifted: &mut u64) -> nix::Result<()> {
+fn move_to_top(dir: &OwnedFd, name: &OsStr, top: &OwnedFd, moved: &mut u64) -> nix::Result<()> {
     loop {
-        *lifted += 1;
-        let here = format!("..removed-{lifted}");
-        match nix::fcntl::renameat(dir, name, top, here.as_str()) {
+        *moved += 1;
+        let new_name = format!("..removed-{moved}");
+        match nix::fcntl::renameat(dir, name, top, new_name.as_str()) {
             // The name is taken, by an earlier attempt or by one of the Pod's files.
             Err(Errno::EEXIST | Errno::ENOTEMPTY | Errno::ENOTDIR) => {}
             other => return other,

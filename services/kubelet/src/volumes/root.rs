@@ -1,6 +1,6 @@
 //! The directories of Pods below `--root-dir`.
 
-use super::{mounted, removal};
+use super::{mountinfo, removal};
 use crate::error::{Error, Result};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _};
 use std::path::{Component, Path, PathBuf};
@@ -12,18 +12,18 @@ pub struct VolumeRoot {
 }
 
 impl VolumeRoot {
-    /// Below `--root-dir`, which is created if it is missing. Other users of the node have no access.
+    /// Opens `--root-dir`, creating it if it is missing. Other users of the node have no access.
     pub fn open(root_dir: &Path) -> Result<Self> {
-        make_closed(root_dir)?;
+        create_private_dir(root_dir)?;
         // The mount table lists canonical paths.
         let root = root_dir.canonicalize().map_err(|error| Error::io("resolve", root_dir, error))?;
         let pods = root.join("pods");
-        make_closed(&pods)?;
-        close(&pods)?;
+        create_private_dir(&pods)?;
+        restrict_mode(&pods)?;
         Ok(Self { root })
     }
 
-    /// `--root-dir` without links.
+    /// The canonical path of `--root-dir`.
     pub fn root_dir(&self) -> &Path {
         &self.root
     }
@@ -33,18 +33,18 @@ impl VolumeRoot {
         self.root.join("pods").join(uid)
     }
 
-    /// Uids of the Pods that have a directory.
+    /// The UIDs of the Pods that have a directory.
     pub fn pods(&self) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.root.join("pods")) else { return Vec::new() };
         entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok()).collect()
     }
 
-    /// Makes the Pod's directories.
+    /// Creates the Pod's directories.
     pub fn make_pod_dirs(&self, uid: &str) -> Result<()> {
         let pod = self.pod_dir(uid);
         for dir in [pod.clone(), pod.join("volumes"), pod.join("plugins"), pod.join("containers")] {
-            make_closed(&dir)?;
-            close(&dir)?;
+            create_private_dir(&dir)?;
+            restrict_mode(&dir)?;
         }
         Ok(())
     }
@@ -61,25 +61,29 @@ impl VolumeRoot {
         if !matches!((parts.next(), parts.next()), (Some(Component::Normal(_)), None)) || !dir.exists() {
             return Ok(());
         }
-        mounted::unmount_below(&dir)?;
+        mountinfo::unmount_below(&dir)?;
         removal::remove(&dir).map_err(|errno| Error::io("remove", &dir, errno.into()))
     }
 }
 
-/// The kubelet's directories: owned by root, readable by its group.
-const CLOSED: u32 = 0o750;
+/// The mode of the kubelet's directories: owned by root, readable by its group.
+const PRIVATE_DIR_MODE: u32 = 0o750;
 
-/// Makes a directory, and those above it that are missing, for root and its group only.
-pub(crate) fn make_closed(dir: &Path) -> Result<()> {
-    std::fs::DirBuilder::new().recursive(true).mode(CLOSED).create(dir).map_err(|error| Error::io("create", dir, error))
+/// Creates a directory and its missing parents, accessible only to root and its group.
+pub(crate) fn create_private_dir(dir: &Path) -> Result<()> {
+    std::fs::DirBuilder::new()
+        .recursive(true)
+        .mode(PRIVATE_DIR_MODE)
+        .create(dir)
+        .map_err(|error| Error::io("create", dir, error))
 }
 
 /// Restricts the mode of an existing directory.
-fn close(dir: &Path) -> Result<()> {
+fn restrict_mode(dir: &Path) -> Result<()> {
     let mode = std::fs::metadata(dir).map_err(|error| Error::io("stat", dir, error))?.mode();
-    if mode & 0o7777 & !CLOSED == 0 {
+    if mode & 0o7777 & !PRIVATE_DIR_MODE == 0 {
         return Ok(());
     }
-    std::fs::set_permissions(dir, std::fs::Permissions::from_mode(mode & CLOSED))
+    std::fs::set_permissions(dir, std::fs::Permissions::from_mode(mode & PRIVATE_DIR_MODE))
         .map_err(|error| Error::io("change the mode of", dir, error))
 }

@@ -14,12 +14,12 @@ use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 use trireme_service::backoff::exponential;
 
-const FIRST_RETRY: Duration = Duration::from_millis(500);
-const MAX_RETRY: Duration = Duration::from_secs(32);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
+const MAX_BACKOFF: Duration = Duration::from_secs(32);
 /// Credentials that are overdue are not requested more often than this.
-const MIN_RENEWAL: Duration = Duration::from_secs(10);
+const MIN_RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// All Pods that want or have volumes, by UID.
+/// All Pods with desired or mounted volumes, by UID.
 #[derive(Default)]
 pub(super) struct State {
     pub(super) pods: HashMap<String, PodVolumes>,
@@ -84,7 +84,8 @@ impl State {
                 for entry in std::fs::read_dir(root.plugin_dir(&uid, plugin.name())).into_iter().flatten().flatten() {
                     let Ok(name) = entry.file_name().into_string() else { continue };
                     let mounted = plugin.recover(&entry.path());
-                    let persistent_volume = mounted.as_ref().and_then(|one| Some(one.claimed.as_ref()?.volume.clone()));
+                    let persistent_volume =
+                        mounted.as_ref().and_then(|mounted| Some(mounted.claimed.as_ref()?.volume.clone()));
                     let plugin = Some(plugin.clone());
                     pod.volumes.insert(name, VolumeState { mounted, plugin, persistent_volume, ..Default::default() });
                 }
@@ -112,10 +113,10 @@ impl State {
             .filter(move |(_, _, volume)| volume.persistent_volume.as_deref() == persistent_volume)
     }
 
-    /// The Pod UID and name of each volume that satisfies `is_wanted`.
-    pub(super) fn select(&self, is_wanted: impl Fn(&VolumeState) -> bool) -> Vec<(String, String)> {
+    /// The Pod UID and name of each volume that satisfies `predicate`.
+    pub(super) fn select(&self, predicate: impl Fn(&VolumeState) -> bool) -> Vec<(String, String)> {
         let all = self.pods.iter().flat_map(|(uid, pod)| pod.volumes.iter().map(move |volume| (uid, volume)));
-        all.filter(|(_, (_, volume))| is_wanted(volume)).map(|(uid, (name, _))| (uid.clone(), name.clone())).collect()
+        all.filter(|(_, (_, volume))| predicate(volume)).map(|(uid, (name, _))| (uid.clone(), name.clone())).collect()
     }
 
     pub(super) fn volume(&mut self, uid: &str, name: &str) -> Option<&mut VolumeState> {
@@ -131,9 +132,9 @@ impl State {
 
 impl PodVolumes {
     /// Schedules the volumes that are missing or follow API objects. One that is failing keeps its backoff.
-    pub(super) fn want(&mut self, pod: Arc<Pod>, span: &tracing::Span, now: Instant) {
-        for needed in needs::volumes(&pod) {
-            let volume = self.volumes.entry(needed.name.clone()).or_default();
+    pub(super) fn set_desired(&mut self, pod: Arc<Pod>, span: &tracing::Span, now: Instant) {
+        for spec in needs::volumes(&pod) {
+            let volume = self.volumes.entry(spec.name.clone()).or_default();
             if volume.failures == 0 && volume.needs_set_up() {
                 volume.due = Some(now);
                 volume.span = volume.mounted.is_none().then(|| span.clone());
@@ -171,11 +172,11 @@ impl VolumeState {
         matches!(self.step, Step::Idle) && self.due.is_some_and(|due| due <= now)
     }
 
-    pub(super) fn succeed(&mut self, mounted: Mounted, now: Instant) {
+    pub(super) fn record_success(&mut self, mounted: Mounted, now: Instant) {
         (self.step, self.mounted, self.failures, self.span) = (Step::Idle, Some(mounted), 0, None);
         let renewal = self.credentials.next_renewal().map(|at| {
-            let left = Duration::try_from(at.duration_since(Timestamp::now())).unwrap_or_default();
-            now + left.max(MIN_RENEWAL)
+            let remaining = Duration::try_from(at.duration_since(Timestamp::now())).unwrap_or_default();
+            now + remaining.max(MIN_RENEWAL_INTERVAL)
         });
         // A refresh that was requested during this attempt may be for newer contents.
         let requested = self.due.filter(|_| self.needs_set_up());
@@ -183,8 +184,8 @@ impl VolumeState {
         self.due = requested.or(renewal.into_iter().chain(periodic).min());
     }
 
-    pub(super) fn fail(&mut self, now: Instant) {
-        let backoff = exponential(FIRST_RETRY, MAX_RETRY, self.failures);
+    pub(super) fn record_failure(&mut self, now: Instant) {
+        let backoff = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures);
         (self.step, self.due, self.span) = (Step::Idle, Some(now + backoff), None);
         self.failures = self.failures.saturating_add(1);
     }
@@ -202,11 +203,11 @@ mod tests {
         }}))
         .unwrap();
         let (mut state, now) = (PodVolumes::default(), Instant::now());
-        state.want(pod.clone(), &tracing::Span::none(), now);
+        state.set_desired(pod.clone(), &tracing::Span::none(), now);
         assert!(state.volumes["v"].is_due(now));
         for millis in [500, 1000, 2000, 4000, 8000, 16_000, 32_000, 32_000] {
-            state.volumes.get_mut("v").unwrap().fail(now);
-            state.want(pod.clone(), &tracing::Span::none(), now);
+            state.volumes.get_mut("v").unwrap().record_failure(now);
+            state.set_desired(pod.clone(), &tracing::Span::none(), now);
             assert_eq!(state.volumes["v"].due, Some(now + Duration::from_millis(millis)));
         }
     }

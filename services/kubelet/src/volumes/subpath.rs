@@ -5,7 +5,7 @@
 //! such links) and rejects those that escape. The opened descriptor, not its path, is bind mounted into the Pod's
 //! directory before the runtime sees it.
 
-use super::mounted;
+use super::mountinfo;
 use crate::error::{Error, Result};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag};
@@ -18,26 +18,26 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Component, Path, PathBuf};
 
 /// Limits the retries of `openat2`, so that a container that renames continuously cannot stall the kubelet.
-const TRIES: u32 = 1000;
+const MAX_OPEN_ATTEMPTS: u32 = 1000;
 
-/// Opens `sub` beneath `volume`, creating missing directories, and returns the path where it is mounted.
-pub(super) fn prepare(volume: &Path, sub: &str, mount_point: &Path) -> Result<PathBuf> {
-    let parts = parts(sub)?;
-    let opened = open(volume, &parts).map_err(|errno| Error::io("open subPath in", volume, errno.into()))?;
-    let stat = nix::sys::stat::fstat(opened.as_fd()).map_err(|errno| Error::io("stat", volume, errno.into()))?;
+/// Opens `sub_path` beneath `volume`, creating missing directories, and returns the path where it is mounted.
+pub(super) fn prepare(volume: &Path, sub_path: &str, mount_point: &Path) -> Result<PathBuf> {
+    let parts = components(sub_path)?;
+    let fd = open(volume, &parts).map_err(|errno| Error::io("open subPath in", volume, errno.into()))?;
+    let stat = nix::sys::stat::fstat(fd.as_fd()).map_err(|errno| Error::io("stat", volume, errno.into()))?;
     if let Some(parent) = mount_point.parent() {
-        super::root::make_closed(parent)?;
+        super::root::create_private_dir(parent)?;
     }
-    if mounted::is_mount(mount_point)? {
-        if is_same(mount_point, &stat) {
+    if mountinfo::is_mount(mount_point)? {
+        if is_same_inode(mount_point, &stat) {
             return Ok(mount_point.to_owned());
         }
         // A stale mount from the container's last start. Unmount it first, or changes to the mount point would affect
         // the volume.
-        mounted::unmount_below(mount_point)?;
+        mountinfo::unmount_below(mount_point)?;
     }
     create_mount_point(mount_point, is_dir(&stat))?;
-    let source = PathBuf::from(format!("/proc/self/fd/{}", opened.as_raw_fd()));
+    let source = PathBuf::from(format!("/proc/self/fd/{}", fd.as_raw_fd()));
     nix::mount::mount(Some(&source), mount_point, None::<&str>, MsFlags::MS_BIND, None::<&str>)
         .map_err(|errno| Error::io("mount", mount_point, errno.into()))?;
     Ok(mount_point.to_owned())
@@ -47,71 +47,71 @@ fn is_dir(stat: &FileStat) -> bool {
     stat.st_mode & 0o170_000 == 0o040_000
 }
 
-fn is_same(mount_point: &Path, stat: &FileStat) -> bool {
+fn is_same_inode(mount_point: &Path, stat: &FileStat) -> bool {
     nix::sys::stat::lstat(mount_point)
         .is_ok_and(|existing| existing.st_ino == stat.st_ino && existing.st_dev == stat.st_dev)
 }
 
 /// Creates an empty mount point: a directory for a directory, and a regular file for anything else.
-fn create_mount_point(mount_point: &Path, dir: bool) -> Result<()> {
-    let make = || match dir {
+fn create_mount_point(mount_point: &Path, directory: bool) -> Result<()> {
+    let create = || match directory {
         true => std::fs::DirBuilder::new().mode(0o750).create(mount_point),
         false => std::fs::OpenOptions::new().write(true).create_new(true).mode(0o640).open(mount_point).map(drop),
     };
-    match make() {
+    match create() {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
         other => return other.map_err(|error| Error::io("create", mount_point, error)),
     }
     let meta = std::fs::symlink_metadata(mount_point).map_err(|error| Error::io("stat", mount_point, error))?;
-    if meta.is_dir() == dir {
+    if meta.is_dir() == directory {
         return Ok(());
     }
     // The subPath had a different file type at the last start.
     let removed = if meta.is_dir() { std::fs::remove_dir(mount_point) } else { std::fs::remove_file(mount_point) };
-    removed.and_then(|()| make()).map_err(|error| Error::io("create", mount_point, error))
+    removed.and_then(|()| create()).map_err(|error| Error::io("create", mount_point, error))
 }
 
-fn parts(sub: &str) -> Result<Vec<&OsStr>> {
-    if Path::new(sub).is_absolute() {
-        return Err(Error::Pod(format!("error SubPath `{sub}` must not be an absolute path")));
+fn components(sub_path: &str) -> Result<Vec<&OsStr>> {
+    if Path::new(sub_path).is_absolute() {
+        return Err(Error::Pod(format!("error SubPath `{sub_path}` must not be an absolute path")));
     }
     let mut parts = Vec::new();
-    for part in Path::new(sub).components() {
+    for part in Path::new(sub_path).components() {
         match part {
             Component::Normal(part) => parts.push(part),
             Component::CurDir => {}
-            _ => return Err(Error::Pod(format!("unable to provision SubPath `{sub}`: must not contain '..'"))),
+            _ => return Err(Error::Pod(format!("unable to provision SubPath `{sub_path}`: must not contain '..'"))),
         }
     }
     Ok(parts)
 }
 
 fn open(volume: &Path, parts: &[&OsStr]) -> nix::Result<OwnedFd> {
-    let path = OFlag::O_PATH | OFlag::O_CLOEXEC;
-    let volume = nix::fcntl::open(volume, path, Mode::empty())?;
+    let flags = OFlag::O_PATH | OFlag::O_CLOEXEC;
+    let volume = nix::fcntl::open(volume, flags, Mode::empty())?;
     if parts.is_empty() {
         return Ok(volume);
     }
-    match below(volume.as_fd(), &parts.iter().collect::<PathBuf>(), path) {
+    match open_beneath(volume.as_fd(), &parts.iter().collect::<PathBuf>(), flags) {
         Err(Errno::ENOENT) => {}
         other => return other,
     }
     let mode = Mode::from_bits_truncate(nix::sys::stat::fstat(volume.as_fd())?.st_mode & 0o7777);
-    let mut at = volume.try_clone().map_err(|_| Errno::EMFILE)?;
-    let mut so_far = PathBuf::new();
+    let mut current = volume.try_clone().map_err(|_| Errno::EMFILE)?;
+    let mut prefix = PathBuf::new();
     for part in parts {
-        so_far.push(part);
-        at = match below(volume.as_fd(), &so_far, path) {
-            Err(Errno::ENOENT) => make(at.as_fd(), part, mode)?,
+        prefix.push(part);
+        current = match open_beneath(volume.as_fd(), &prefix, flags) {
+            Err(Errno::ENOENT) => create_dir_at(current.as_fd(), part, mode)?,
             other => other?,
         };
     }
-    Ok(at)
+    Ok(current)
 }
 
-fn below(volume: BorrowedFd<'_>, path: &Path, flags: OFlag) -> nix::Result<OwnedFd> {
+fn open_beneath(volume: BorrowedFd<'_>, path: &Path, flags: OFlag) -> nix::Result<OwnedFd> {
     let how = OpenHow::new().flags(flags).resolve(ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_MAGICLINKS);
-    for _ in 0..TRIES {
+    for _ in 0..MAX_OPEN_ATTEMPTS {
         match nix::fcntl::openat2(volume, path, how) {
             // A concurrent rename or mount kept the kernel from verifying the path.
             Err(Errno::EAGAIN | Errno::EINTR) => {}
@@ -122,7 +122,7 @@ fn below(volume: BorrowedFd<'_>, path: &Path, flags: OFlag) -> nix::Result<Owned
 }
 
 /// Creates a missing directory. Fails if a dangling symlink has its name.
-fn make(parent: BorrowedFd<'_>, name: &OsStr, mode: Mode) -> nix::Result<OwnedFd> {
+fn create_dir_at(parent: BorrowedFd<'_>, name: &OsStr, mode: Mode) -> nix::Result<OwnedFd> {
     nix::sys::stat::mkdirat(parent, name, mode)?;
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let created = nix::fcntl::openat(parent, name, flags, Mode::empty())?;

@@ -1,7 +1,7 @@
 use super::*;
 use crate::api::Objects;
 use crate::error::{Error, Result};
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec, TokenRequestStatus};
 use k8s_openapi::api::core::v1::{ConfigMap, EmptyDirVolumeSource, Pod, Secret};
@@ -11,30 +11,30 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::{Arc, Mutex};
 
-struct Fake {
-    maps: Mutex<BTreeMap<String, ConfigMap>>,
+struct FakeObjects {
+    config_maps: Mutex<BTreeMap<String, ConfigMap>>,
     requested: Mutex<Vec<Option<Vec<String>>>>,
     /// Blocks token responses until this many requests are in flight.
-    together: tokio::sync::Barrier,
+    barrier: tokio::sync::Barrier,
 }
 
-impl Default for Fake {
+impl Default for FakeObjects {
     fn default() -> Self {
-        Self { maps: Mutex::default(), requested: Mutex::default(), together: tokio::sync::Barrier::new(1) }
+        Self { config_maps: Mutex::default(), requested: Mutex::default(), barrier: tokio::sync::Barrier::new(1) }
     }
 }
 
-impl Fake {
+impl FakeObjects {
     fn put(&self, name: &str, data: serde_json::Value) {
         let map = serde_json::from_value(serde_json::json!({"metadata": {"name": name}, "data": data})).unwrap();
-        self.maps.lock().unwrap().insert(name.into(), map);
+        self.config_maps.lock().unwrap().insert(name.into(), map);
     }
 }
 
 #[async_trait]
-impl Objects for Fake {
+impl Objects for FakeObjects {
     async fn config_map(&self, _: &str, name: &str) -> Result<Arc<ConfigMap>> {
-        let found = self.maps.lock().unwrap().get(name).cloned().map(Arc::new);
+        let found = self.config_maps.lock().unwrap().get(name).cloned().map(Arc::new);
         found.ok_or_else(|| Error::NotFound(format!("configmap \"{name}\" not found")))
     }
 
@@ -44,7 +44,7 @@ impl Objects for Fake {
 
     async fn token(&self, _: &str, account: &str, spec: TokenRequestSpec) -> Result<TokenRequest> {
         self.requested.lock().unwrap().push(spec.audiences);
-        self.together.wait().await;
+        self.barrier.wait().await;
         let status = TokenRequestStatus {
             token: Some(format!("token-of-{account}")),
             expiration_timestamp: Some(Time(Timestamp::now() + SignedDuration::from_hours(1))),
@@ -55,8 +55,8 @@ impl Objects for Fake {
 
 /// A Pod that mounts all its volumes.
 fn pod(volumes: serde_json::Value) -> Pod {
-    let named = volumes.as_array().unwrap().iter().map(|volume| volume["name"].as_str().unwrap());
-    let mounts: Vec<_> = named.map(|name| serde_json::json!({"name": name, "mountPath": format!("/{name}")})).collect();
+    let names = volumes.as_array().unwrap().iter().map(|volume| volume["name"].as_str().unwrap());
+    let mounts: Vec<_> = names.map(|name| serde_json::json!({"name": name, "mountPath": format!("/{name}")})).collect();
     serde_json::from_value(serde_json::json!({
         "metadata": {"name": "p", "namespace": "n", "uid": "u", "labels": {"a": "b"}},
         "spec": {"containers": [{"name": "c", "volumeMounts": mounts}], "volumes": volumes},
@@ -64,89 +64,92 @@ fn pod(volumes: serde_json::Value) -> Pod {
     .unwrap()
 }
 
-struct World {
+struct Fixture {
     dir: tempfile::TempDir,
-    fake: Fake,
+    fake: FakeObjects,
     credentials: Credentials,
 }
 
-impl World {
+impl Fixture {
     fn new() -> Self {
-        Self { dir: tempfile::tempdir().unwrap(), fake: Fake::default(), credentials: Credentials::default() }
+        Self { dir: tempfile::tempdir().unwrap(), fake: FakeObjects::default(), credentials: Credentials::default() }
     }
 
     async fn set_up(&mut self, volumes: serde_json::Value) -> Result<Volumes> {
         let root = VolumeRoot::open(self.dir.path()).unwrap();
-        root.set_up(&pod(volumes), &Surroundings::default(), &self.fake, Some(&mut self.credentials)).await
+        root.set_up(&pod(volumes), &DownwardValues::default(), &self.fake, Some(&mut self.credentials)).await
     }
 }
 
-impl Drop for World {
+impl Drop for Fixture {
     fn drop(&mut self) {
         VolumeRoot::open(self.dir.path()).unwrap().tear_down("u").unwrap();
     }
 }
 
 #[tokio::test]
-async fn a_config_map_changes_all_at_once() {
-    let mut world = World::new();
+async fn config_map_updates_atomically() {
+    let mut fixture = Fixture::new();
     let volume = serde_json::json!([{"name": "v", "configMap": {"name": "m", "items": [{"key": "a", "path": "x/y", "mode": 0o400}, {"key": "b", "path": "z"}]}}]);
-    world.fake.put("m", serde_json::json!({"a": "1", "b": "2"}));
-    let path = world.set_up(volume.clone()).await.unwrap()["v"].path.clone();
+    fixture.fake.put("m", serde_json::json!({"a": "1", "b": "2"}));
+    let path = fixture.set_up(volume.clone()).await.unwrap()["v"].path.clone();
     assert_eq!(std::fs::read_to_string(path.join("x/y")).unwrap(), "1");
     assert_eq!(std::fs::metadata(path.join("x/y")).unwrap().mode() & 0o777, 0o400);
     let before = std::fs::read_link(path.join("..data")).unwrap();
-    world.set_up(volume.clone()).await.unwrap();
-    assert_eq!(std::fs::read_link(path.join("..data")).unwrap(), before, "nothing changed, nothing written");
-    world.fake.put("m", serde_json::json!({"a": "3", "b": "2"}));
-    world.set_up(volume).await.unwrap();
+    fixture.set_up(volume.clone()).await.unwrap();
+    assert_eq!(std::fs::read_link(path.join("..data")).unwrap(), before, "unchanged contents must not be rewritten");
+    fixture.fake.put("m", serde_json::json!({"a": "3", "b": "2"}));
+    fixture.set_up(volume).await.unwrap();
     assert_eq!(std::fs::read_to_string(path.join("x/y")).unwrap(), "3");
-    assert!(!path.join(before).exists(), "the old files are gone");
+    assert!(!path.join(before).exists(), "the old files must be removed");
 }
 
 #[tokio::test]
 async fn missing_sources_are_reported() {
-    let mut world = World::new();
-    let error = world.set_up(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}])).await.unwrap_err();
+    let mut fixture = Fixture::new();
+    let error = fixture.set_up(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}])).await.unwrap_err();
     assert_eq!(error.to_string(), "MountVolume.SetUp failed for volume \"v\" : configmap \"m\" not found");
-    world.set_up(serde_json::json!([{"name": "v", "configMap": {"name": "m", "optional": true}}])).await.unwrap();
-    world.fake.put("m", serde_json::json!({}));
-    let keyed = serde_json::json!([{"name": "w", "configMap": {"name": "m", "items": [{"key": "k", "path": "p"}]}}]);
-    let error = world.set_up(keyed).await.unwrap_err();
+    fixture.set_up(serde_json::json!([{"name": "v", "configMap": {"name": "m", "optional": true}}])).await.unwrap();
+    fixture.fake.put("m", serde_json::json!({}));
+    let with_items =
+        serde_json::json!([{"name": "w", "configMap": {"name": "m", "items": [{"key": "k", "path": "p"}]}}]);
+    let error = fixture.set_up(with_items).await.unwrap_err();
     assert_eq!(error.to_string(), "MountVolume.SetUp failed for volume \"w\" : references non-existent config key: k");
 }
 
 #[tokio::test]
 async fn an_unmounted_volume_is_not_required() {
-    let world = World::new();
+    let fixture = Fixture::new();
     let mut pod = pod(serde_json::json!([{"name": "v", "configMap": {"name": "m"}}]));
     pod.spec.as_mut().unwrap().containers[0].volume_mounts = None;
-    let mounted =
-        VolumeRoot::open(world.dir.path()).unwrap().set_up(&pod, &Surroundings::default(), &world.fake, None).await;
+    let mounted = VolumeRoot::open(fixture.dir.path())
+        .unwrap()
+        .set_up(&pod, &DownwardValues::default(), &fixture.fake, None)
+        .await;
     assert_eq!(mounted.unwrap(), Volumes::new());
 }
 
 #[tokio::test]
-async fn no_path_leads_out_of_the_volume() {
-    let mut world = World::new();
-    world.fake.put("m", serde_json::json!({"a": "1"}));
+async fn rejects_paths_outside_the_volume() {
+    let mut fixture = Fixture::new();
+    fixture.fake.put("m", serde_json::json!({"a": "1"}));
     for path in ["../x", "/x", "..x", "a/../../x", ""] {
         let volume =
             serde_json::json!([{"name": "v", "configMap": {"name": "m", "items": [{"key": "a", "path": path}]}}]);
-        assert!(world.set_up(volume).await.is_err(), "{path}");
+        assert!(fixture.set_up(volume).await.is_err(), "{path}");
     }
 }
 
 #[tokio::test]
 async fn tokens_and_fields_are_projected_into_memory() {
-    let mut world = World::new();
-    world.fake.put("kube-root-ca.crt", serde_json::json!({"ca.crt": "CA"}));
+    let mut fixture = Fixture::new();
+    fixture.fake.put("kube-root-ca.crt", serde_json::json!({"ca.crt": "CA"}));
     let volume = serde_json::json!([{"name": "kube-api-access", "projected": {"defaultMode": 420, "sources": [
         {"serviceAccountToken": {"path": "token", "expirationSeconds": 3607}},
         {"configMap": {"name": "kube-root-ca.crt", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
         {"downwardAPI": {"items": [{"path": "namespace", "fieldRef": {"fieldPath": "metadata.namespace"}}]}},
     ]}}]);
-    let path = world.set_up(volume).await.unwrap()["kube-api-access"].path.clone();
+    let path = fixture.set_up(volume).await.unwrap()["kube-api-access"].path.clone();
     let read = |name: &str| std::fs::read_to_string(path.join(name)).unwrap();
     assert_eq!(
         (read("token"), read("ca.crt"), read("namespace")),
@@ -158,37 +161,39 @@ async fn tokens_and_fields_are_projected_into_memory() {
 
 #[tokio::test]
 async fn tokens_are_fetched_concurrently_and_once() {
-    let mut world = World::new();
-    world.fake.together = tokio::sync::Barrier::new(2);
+    let mut fixture = Fixture::new();
+    fixture.fake.barrier = tokio::sync::Barrier::new(2);
     let token = |path: &str, audience: &str| serde_json::json!({"serviceAccountToken": {"path": path, "audience": audience, "expirationSeconds": 3607}});
     let volumes = serde_json::json!([
         {"name": "v", "projected": {"sources": [token("a", "one"), token("b", "two")]}},
         {"name": "w", "projected": {"sources": [token("c", "one")]}},
     ]);
-    let (pod, root) = (pod(volumes.clone()), VolumeRoot::open(world.dir.path()).unwrap());
+    let (pod, root) = (pod(volumes.clone()), VolumeRoot::open(fixture.dir.path()).unwrap());
     // Everything except tokens is set up first.
-    let downward_values = Surroundings::default();
-    let mounted = root.set_up(&pod, &downward_values, &world.fake, None).await.unwrap();
-    assert!(world.fake.requested.lock().unwrap().is_empty() && !mounted["v"].path.join("a").exists());
-    let fetched = world.credentials.fetch(&pod, &world.fake);
-    tokio::time::timeout(std::time::Duration::from_secs(10), fetched).await.expect("one waits for the other");
-    let mounted = world.set_up(volumes).await.unwrap();
+    let downward_values = DownwardValues::default();
+    let mounted = root.set_up(&pod, &downward_values, &fixture.fake, None).await.unwrap();
+    assert!(fixture.fake.requested.lock().unwrap().is_empty() && !mounted["v"].path.join("a").exists());
+    let fetch = fixture.credentials.fetch(&pod, &fixture.fake);
+    tokio::time::timeout(std::time::Duration::from_secs(10), fetch)
+        .await
+        .expect("tokens were not requested concurrently");
+    let mounted = fixture.set_up(volumes).await.unwrap();
     for (volume, file) in [("v", "a"), ("v", "b"), ("w", "c")] {
         assert_eq!(std::fs::read_to_string(mounted[volume].path.join(file)).unwrap(), "token-of-default");
     }
-    assert_eq!(world.fake.requested.lock().unwrap().len(), 2, "one for each audience");
+    assert_eq!(fixture.fake.requested.lock().unwrap().len(), 2, "one request per audience");
 }
 
 #[tokio::test]
 async fn an_empty_dir_keeps_its_contents() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let volumes = serde_json::json!([{"name": "d", "emptyDir": {}}, {"name": "m", "emptyDir": {"medium": "Memory", "sizeLimit": "1Mi"}}]);
-    let mounted = world.set_up(volumes.clone()).await.unwrap();
+    let mounted = fixture.set_up(volumes.clone()).await.unwrap();
     for name in ["d", "m"] {
         assert_eq!(std::fs::metadata(&mounted[name].path).unwrap().mode() & 0o777, 0o777);
         std::fs::write(mounted[name].path.join("f"), "kept").unwrap();
     }
-    world.set_up(volumes).await.unwrap();
+    fixture.set_up(volumes).await.unwrap();
     for name in ["d", "m"] {
         assert_eq!(std::fs::read_to_string(mounted[name].path.join("f")).unwrap(), "kept");
     }
@@ -196,39 +201,39 @@ async fn an_empty_dir_keeps_its_contents() {
 
 #[tokio::test]
 async fn a_sub_path_of_a_config_map_is_mounted() {
-    let mut world = World::new();
-    world.fake.put("m", serde_json::json!({"a": "1", "b": "2"}));
+    let mut fixture = Fixture::new();
+    fixture.fake.put("m", serde_json::json!({"a": "1", "b": "2"}));
     let volumes = serde_json::json!([{"name": "v", "configMap": {"name": "m", "items":
         [{"key": "a", "path": "a"}, {"key": "b", "path": "deep/b"}]}}]);
     let mut pod = pod(volumes.clone());
     let mount = |path: &str| serde_json::json!({"name": "v", "mountPath": format!("/{path}"), "subPath": path});
     pod.spec.as_mut().unwrap().containers[0].volume_mounts =
         Some(["a", "deep", "deep/b"].into_iter().map(|path| serde_json::from_value(mount(path)).unwrap()).collect());
-    let root = VolumeRoot::open(world.dir.path()).unwrap();
-    let mut seen = async || {
-        let mounted = world.set_up(volumes.clone()).await.unwrap();
+    let root = VolumeRoot::open(fixture.dir.path()).unwrap();
+    let mut read_mounts = async || {
+        let mounted = fixture.set_up(volumes.clone()).await.unwrap();
         let container = &pod.spec.as_ref().unwrap().containers[0];
         let mounts = root.mounts(&pod, container, &mounted, &BTreeMap::new()).unwrap();
         let read = |n: usize, file: &str| std::fs::read_to_string(format!("{}{file}", mounts[n].host_path)).unwrap();
-        let seen = [read(0, ""), read(1, "/b"), read(2, "")];
-        world.fake.put("m", serde_json::json!({"a": "3", "b": "4"}));
-        seen
+        let contents = [read(0, ""), read(1, "/b"), read(2, "")];
+        fixture.fake.put("m", serde_json::json!({"a": "3", "b": "4"}));
+        contents
     };
-    assert_eq!(seen().await, ["1", "2", "2"]);
-    assert_eq!(seen().await, ["3", "4", "4"], "at the container's next start");
+    assert_eq!(read_mounts().await, ["1", "2", "2"]);
+    assert_eq!(read_mounts().await, ["3", "4", "4"], "at the container's next start");
 }
 
 #[tokio::test]
 async fn a_retry_completes_a_partial_setup() {
-    let mut world = World::new();
+    let mut fixture = Fixture::new();
     let volumes = serde_json::json!([{"name": "d", "emptyDir": {}}, {"name": "m", "emptyDir": {"medium": "Memory"}}]);
     let mut pod = pod(volumes);
-    let root = VolumeRoot::open(world.dir.path()).unwrap();
-    let downward_values = Surroundings::default();
+    let root = VolumeRoot::open(fixture.dir.path()).unwrap();
+    let downward_values = DownwardValues::default();
     for group in [-1, 4711] {
         pod.spec.as_mut().unwrap().security_context =
             Some(serde_json::from_value(serde_json::json!({"fsGroup": group})).unwrap());
-        let outcome = root.set_up(&pod, &downward_values, &world.fake, Some(&mut world.credentials)).await;
+        let outcome = root.set_up(&pod, &downward_values, &fixture.fake, Some(&mut fixture.credentials)).await;
         let Ok(mounted) = outcome else { continue };
         for (name, mode) in [("d", 0o2777), ("m", 0o3777)] {
             let meta = std::fs::metadata(&mounted[name].path).unwrap();
@@ -244,9 +249,9 @@ fn an_empty_dir_is_world_writable_from_creation() {
     use std::sync::atomic::{AtomicBool, Ordering};
     let (dir, done) = (tempfile::tempdir().unwrap(), AtomicBool::new(false));
     let path = dir.path().join("v");
-    let (pod, source, downward_values) = (Pod::default(), EmptyDirVolumeSource::default(), Surroundings::default());
+    let (pod, source, downward_values) = (Pod::default(), EmptyDirVolumeSource::default(), DownwardValues::default());
     let seen = std::thread::scope(|scope| {
-        let seen = scope.spawn(|| {
+        let observer = scope.spawn(|| {
             let mut modes = std::collections::BTreeSet::new();
             while !done.load(Ordering::Relaxed) {
                 modes.extend(std::fs::metadata(&path).map(|meta| meta.mode() & 0o7777));
@@ -258,31 +263,31 @@ fn an_empty_dir_is_world_writable_from_creation() {
             std::fs::remove_dir(&path).unwrap();
         }
         done.store(true, Ordering::Relaxed);
-        seen.join().unwrap()
+        observer.join().unwrap()
     });
     assert_eq!(seen, [0o777].into());
 }
 
 #[tokio::test]
 async fn a_tmpfs_is_capped_at_the_pods_memory_limit() {
-    let mut world = World::new();
-    let sized = |limit: serde_json::Value| serde_json::json!([{"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": limit}}]);
-    let downward_values = Surroundings { node_memory: 64 << 20, ..Surroundings::default() };
-    for (requested, of_pod, has) in [
+    let mut fixture = Fixture::new();
+    let volumes_with_limit = |limit: serde_json::Value| serde_json::json!([{"name": "v", "emptyDir": {"medium": "Memory", "sizeLimit": limit}}]);
+    let downward_values = DownwardValues { node_memory: 64 << 20, ..DownwardValues::default() };
+    for (requested, pod_limit, expected_mib) in [
         (serde_json::Value::Null, None, 64),
         (serde_json::Value::Null, Some("32Mi"), 32),
         ("8Mi".into(), Some("32Mi"), 8),
         ("512Mi".into(), None, 64),
     ] {
-        let mut pod = pod(sized(requested));
-        if let Some(memory) = of_pod {
+        let mut pod = pod(volumes_with_limit(requested));
+        if let Some(memory) = pod_limit {
             pod.spec.as_mut().unwrap().containers[0].resources =
                 Some(serde_json::from_value(serde_json::json!({"limits": {"memory": memory}})).unwrap());
         }
-        let root = VolumeRoot::open(world.dir.path()).unwrap();
-        let mounted = root.set_up(&pod, &downward_values, &world.fake, Some(&mut world.credentials)).await.unwrap();
+        let root = VolumeRoot::open(fixture.dir.path()).unwrap();
+        let mounted = root.set_up(&pod, &downward_values, &fixture.fake, Some(&mut fixture.credentials)).await.unwrap();
         let stat = nix::sys::statvfs::statvfs(&mounted["v"].path).unwrap();
-        assert_eq!(stat.blocks() * stat.fragment_size(), has << 20);
+        assert_eq!(stat.blocks() * stat.fragment_size(), expected_mib << 20);
         root.tear_down("u").unwrap();
     }
 }

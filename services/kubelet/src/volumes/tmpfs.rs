@@ -1,14 +1,14 @@
 //! Memory-backed volumes.
 
-use super::mounted;
+use super::mountinfo;
 use crate::error::{Error, Result};
 use nix::mount::MsFlags;
 use std::path::Path;
 
-/// Mounts a tmpfs unless `path` is already a mount point, and returns whether it did. As upstream it is world-writable and sticky, and new
-/// files belong to `group`.
+/// Mounts a tmpfs unless `path` is already a mount point, and returns whether it did. As in upstream, it is
+/// world-writable and sticky, and new files belong to `group`.
 pub(super) fn mount(path: &Path, limit: Option<i64>, group: Option<u32>) -> Result<bool> {
-    if mounted::is_mount(path)? {
+    if mountinfo::is_mount(path)? {
         return Ok(false);
     }
     // Mode and group are mount options, so that they take effect atomically with the mount.

@@ -16,28 +16,31 @@ type Key = (String, i64);
 /// The tokens of one volume, cached between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Tokens {
-    held: HashMap<Key, Held>,
+    cache: HashMap<Key, CachedToken>,
 }
 
 #[derive(Clone)]
-struct Held {
+struct CachedToken {
     token: String,
-    requested: Timestamp,
-    expires: Timestamp,
+    requested_at: Timestamp,
+    expires_at: Timestamp,
 }
 
-impl std::fmt::Debug for Held {
+impl std::fmt::Debug for CachedToken {
     /// Shows the validity period and omits the token.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Held").field("requested", &self.requested).field("expires", &self.expires).finish()
+        f.debug_struct("CachedToken")
+            .field("requested_at", &self.requested_at)
+            .field("expires_at", &self.expires_at)
+            .finish()
     }
 }
 
-impl Held {
+impl CachedToken {
     /// A token is renewed after 80% of its lifetime, or after 24 hours.
-    fn is_due(&self, now: Timestamp) -> bool {
-        let lifetime = self.expires.duration_since(self.requested);
-        let age = now.duration_since(self.requested);
+    fn needs_renewal(&self, now: Timestamp) -> bool {
+        let lifetime = self.expires_at.duration_since(self.requested_at);
+        let age = now.duration_since(self.requested_at);
         age > lifetime * 4 / 5 || age > SignedDuration::from_hours(24)
     }
 }
@@ -47,10 +50,10 @@ impl Tokens {
     /// token.
     pub(super) async fn fetch(&mut self, pod: &Pod, objects: &dyn Objects) {
         let now = Timestamp::now();
-        let wanted: BTreeSet<Key> = super::needs::tokens(pod).map(key).collect();
-        let due = wanted.into_iter().filter(|key| self.held.get(key).is_none_or(|held| held.is_due(now)));
+        let needed: BTreeSet<Key> = super::needs::tokens(pod).map(key).collect();
+        let due = needed.into_iter().filter(|key| self.cache.get(key).is_none_or(|cached| cached.needs_renewal(now)));
         let fetched = join_all(due.map(|key| async move { (request_token(pod, &key, objects, now).await, key) })).await;
-        self.held.extend(fetched.into_iter().filter_map(|(held, key)| Some((key, held.ok()?))));
+        self.cache.extend(fetched.into_iter().filter_map(|(cached, key)| Some((key, cached.ok()?))));
     }
 
     /// Returns a token, renewing it if that is due. If renewal fails, the old token is used until it expires.
@@ -62,18 +65,18 @@ impl Tokens {
     ) -> Result<String> {
         let key = key(projection);
         let now = Timestamp::now();
-        let held = self.held.get(&key).cloned();
-        if let Some(held) = held.as_ref().filter(|held| !held.is_due(now)) {
-            return Ok(held.token.clone());
+        let cached = self.cache.get(&key).cloned();
+        if let Some(cached) = cached.as_ref().filter(|cached| !cached.needs_renewal(now)) {
+            return Ok(cached.token.clone());
         }
         match request_token(pod, &key, objects, now).await {
             Ok(new) => {
                 let token = new.token.clone();
-                self.held.insert(key, new);
+                self.cache.insert(key, new);
                 Ok(token)
             }
-            Err(error) => match held.filter(|held| held.expires > now) {
-                Some(held) => Ok(held.token),
+            Err(error) => match cached.filter(|cached| cached.expires_at > now) {
+                Some(cached) => Ok(cached.token),
                 None => Err(error),
             },
         }
@@ -81,12 +84,15 @@ impl Tokens {
 
     /// When the token that [`Self::get`] returned last expires.
     pub(super) fn expiry(&self, projection: &ServiceAccountTokenProjection) -> Option<Time> {
-        self.held.get(&key(projection)).map(|held| Time(held.expires))
+        self.cache.get(&key(projection)).map(|cached| Time(cached.expires_at))
     }
 
     /// When the next token is due for renewal.
     pub(super) fn next_renewal(&self) -> Option<Timestamp> {
-        self.held.values().map(|held| held.requested + held.expires.duration_since(held.requested) * 4 / 5).min()
+        self.cache
+            .values()
+            .map(|cached| cached.requested_at + cached.expires_at.duration_since(cached.requested_at) * 4 / 5)
+            .min()
     }
 }
 
@@ -94,7 +100,12 @@ fn key(projection: &ServiceAccountTokenProjection) -> Key {
     (projection.audience.clone().unwrap_or_default(), projection.expiration_seconds.unwrap_or(3600))
 }
 
-async fn request_token(pod: &Pod, (audience, seconds): &Key, objects: &dyn Objects, now: Timestamp) -> Result<Held> {
+async fn request_token(
+    pod: &Pod,
+    (audience, seconds): &Key,
+    objects: &dyn Objects,
+    now: Timestamp,
+) -> Result<CachedToken> {
     let request = TokenRequestSpec {
         audiences: Some(if audience.is_empty() { Vec::new() } else { vec![audience.clone()] }),
         expiration_seconds: Some(*seconds),
@@ -108,6 +119,6 @@ async fn request_token(pod: &Pod, (audience, seconds): &Key, objects: &dyn Objec
     };
     let account = spec(pod).service_account_name.as_deref().unwrap_or("default");
     let status = objects.token(view::namespace(pod), account, request).await?.status.unwrap_or_default();
-    let expires = status.expiration_timestamp.map_or(now, |time| time.0);
-    Ok(Held { token: status.token.unwrap_or_default(), requested: now, expires })
+    let expires_at = status.expiration_timestamp.map_or(now, |time| time.0);
+    Ok(CachedToken { token: status.token.unwrap_or_default(), requested_at: now, expires_at })
 }

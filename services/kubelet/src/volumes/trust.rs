@@ -10,9 +10,9 @@ use trireme_machinery::labels::Selector;
 use trireme_machinery::pem::{self, Block};
 
 /// The certificates that a projection selects, as PEM. They are deduplicated, and their order has no meaning.
-pub(super) async fn anchors(source: &ClusterTrustBundleProjection, objects: &dyn Objects) -> Result<Vec<u8>> {
+pub(super) async fn trust_anchors(source: &ClusterTrustBundleProjection, objects: &dyn Objects) -> Result<Vec<u8>> {
     let bundles = objects.trust_bundles().await?;
-    let wanted = match (&source.name, &source.signer_name) {
+    let selected = match (&source.name, &source.signer_name) {
         (Some(name), _) => by_name(&bundles, name),
         (None, Some(signer)) => by_signer(&bundles, signer, source)?,
         (None, None) => {
@@ -20,7 +20,7 @@ pub(super) async fn anchors(source: &ClusterTrustBundleProjection, objects: &dyn
             return Err(Error::Pod(reason.into()));
         }
     };
-    if wanted.is_empty() && source.optional != Some(true) {
+    if selected.is_empty() && source.optional != Some(true) {
         return Err(match &source.name {
             Some(name) => Error::NotFound(format!(
                 "while getting ClusterTrustBundle: clustertrustbundle.certificates.k8s.io \"{name}\" not found"
@@ -29,7 +29,7 @@ pub(super) async fn anchors(source: &ClusterTrustBundleProjection, objects: &dyn
         });
     }
     let certificates: BTreeSet<Vec<u8>> =
-        wanted.iter().flat_map(|bundle| pem::blocks(&bundle.spec.trust_bundle)).map(|block| block.contents).collect();
+        selected.iter().flat_map(|bundle| pem::blocks(&bundle.spec.trust_bundle)).map(|block| block.contents).collect();
     Ok(certificates.into_iter().map(|contents| certificate(contents).encode()).collect::<String>().into_bytes())
 }
 
@@ -39,8 +39,8 @@ pub(super) fn certificate(contents: Vec<u8>) -> Block {
 }
 
 fn by_name<'a>(bundles: &'a [Arc<ClusterTrustBundle>], name: &str) -> Vec<&'a ClusterTrustBundle> {
-    let named = bundles.iter().filter(|bundle| bundle.metadata.name.as_deref() == Some(name));
-    named.map(|bundle| &**bundle).collect()
+    let matching = bundles.iter().filter(|bundle| bundle.metadata.name.as_deref() == Some(name));
+    matching.map(|bundle| &**bundle).collect()
 }
 
 /// The signer's bundles that match the label selector. A missing selector matches none, and an empty one matches all.

@@ -14,7 +14,7 @@ pub struct Mounted {
     /// Who owns its contents.
     pub kind: Kind,
     /// Set if the Pod reaches it through a PersistentVolumeClaim.
-    pub claimed: Option<Claimed>,
+    pub claimed: Option<ClaimRef>,
 }
 
 /// The former name of [`Mounted`].
@@ -40,7 +40,7 @@ pub enum Kind {
 
 /// The claim and the PersistentVolume behind a Pod's volume.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claimed {
+pub struct ClaimRef {
     /// Namespace of the PersistentVolumeClaim.
     pub namespace: String,
     /// Name of the PersistentVolumeClaim.

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 use trireme_kubelet::cri::Cri;
 
-/// Polls `check` until it returns a value. Panics with `what` after the deadline.
-pub(crate) async fn until<T, F>(what: &str, seconds: u64, mut check: impl FnMut() -> F) -> T
+/// Polls `check` until it returns a value. Panics with `description` after the deadline.
+pub(crate) async fn wait_until<T, F>(description: &str, seconds: u64, mut check: impl FnMut() -> F) -> T
 where
     F: Future<Output = Option<T>>,
 {
@@ -18,7 +18,7 @@ where
         if let Some(found) = check().await {
             return found;
         }
-        assert!(Instant::now() < deadline, "not within {seconds} s: {what}");
+        assert!(Instant::now() < deadline, "timed out after {seconds} s waiting until {description}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
@@ -32,23 +32,23 @@ pub(crate) struct Node {
     pub(crate) healthz_port: u16,
 }
 
-const CNI: &str = "/usr/lib/cni";
+const CNI_BIN_DIR: &str = "/usr/lib/cni";
 
 impl Node {
     /// Starts containerd and imports the images of `cargo xtask images`.
     pub(crate) async fn start() -> Self {
-        static NEXT: AtomicU16 = AtomicU16::new(0);
-        let number = NEXT.fetch_add(1, Ordering::Relaxed);
+        static NEXT_ID: AtomicU16 = AtomicU16::new(0);
+        let number = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let id = format!("tk{}-{number}", std::process::id());
         let dir = tempfile::Builder::new().prefix("kubelet-").tempdir().unwrap();
         let path = |name: &str| dir.path().join(name);
         for subdir in ["cni", "manifests", "logs"] {
             std::fs::create_dir_all(path(subdir)).unwrap();
         }
-        let third = (std::process::id() % 200) as u16 + number;
+        let third_octet = (std::process::id() % 200) as u16 + number;
         let network = serde_json::json!({"cniVersion": "0.4.0", "name": id, "plugins": [{
             "type": "ptp",
-            "ipam": {"type": "host-local", "dataDir": path("ipam"), "ranges": [[{"subnet": format!("10.253.{}.0/24", third % 256)}]]},
+            "ipam": {"type": "host-local", "dataDir": path("ipam"), "ranges": [[{"subnet": format!("10.253.{}.0/24", third_octet % 256)}]]},
         }]});
         std::fs::write(path("cni/10-test.conflist"), network.to_string()).unwrap();
         let config = format!(
@@ -67,7 +67,7 @@ restrict_oom_score_adj = true
 stream_server_address = "127.0.0.1"
 stream_server_port = "0"
 [plugins."io.containerd.grpc.v1.cri".cni]
-bin_dir = "{CNI}"
+bin_dir = "{CNI_BIN_DIR}"
 conf_dir = "{cni}"
 "#,
             root = path("root").display(),
@@ -85,9 +85,9 @@ conf_dir = "{cni}"
             .spawn()
             .expect("containerd is installed");
         let node = Self { dir, containerd, kubelet: None, id, healthz_port: 0 };
-        until("containerd serves CRI", 20, || async { Cri::connect(&node.endpoint()).await.ok() }).await;
+        wait_until("containerd serves CRI", 20, || async { Cri::connect(&node.endpoint()).await.ok() }).await;
         for image in ["pause", "echo"] {
-            let archive = target().join("images").join(format!("{image}.tar"));
+            let archive = target_dir().join("images").join(format!("{image}.tar"));
             assert!(archive.exists(), "{} is missing: run `cargo xtask images`", archive.display());
             let imported = node.ctr(&["images", "import", &archive.to_string_lossy()]);
             assert!(imported.status.success(), "{}", String::from_utf8_lossy(&imported.stderr));
@@ -143,13 +143,13 @@ conf_dir = "{cni}"
     }
 
     /// Writes a manifest of a static Pod.
-    pub(crate) fn put(&self, name: &str, manifest: &serde_json::Value) {
-        let written = self.path(&format!("{name}.tmp"));
-        std::fs::write(&written, manifest.to_string()).unwrap();
-        std::fs::rename(written, self.path("manifests").join(format!("{name}.yaml"))).unwrap();
+    pub(crate) fn write_manifest(&self, name: &str, manifest: &serde_json::Value) {
+        let temporary = self.path(&format!("{name}.tmp"));
+        std::fs::write(&temporary, manifest.to_string()).unwrap();
+        std::fs::rename(temporary, self.path("manifests").join(format!("{name}.yaml"))).unwrap();
     }
 
-    pub(crate) fn remove(&self, name: &str) {
+    pub(crate) fn remove_manifest(&self, name: &str) {
         std::fs::remove_file(self.path("manifests").join(format!("{name}.yaml"))).unwrap();
     }
 
@@ -159,7 +159,7 @@ conf_dir = "{cni}"
 
     /// The port that the kubelet chose.
     pub(crate) async fn port(&self) -> u16 {
-        until("the kubelet serves", 20, || async {
+        wait_until("the kubelet serves", 20, || async {
             let log = self.kubelet_log();
             let line = log.lines().rev().find(|line| line.contains("serving") && line.contains("port="))?.to_owned();
             line.split("port=").nth(1)?.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
@@ -167,7 +167,7 @@ conf_dir = "{cni}"
         .await
     }
 
-    fn clean(&mut self) {
+    fn clean_up(&mut self) {
         // A running kubelet tears down its Pods itself, including their networks.
         if self.kubelet.is_some() {
             let _ = std::fs::remove_dir_all(self.path("manifests"));
@@ -177,21 +177,21 @@ conf_dir = "{cni}"
             }
         }
         self.stop_kubelet(Signal::SIGTERM);
-        let listed = self.ctr(&["tasks", "ls", "-q"]);
-        for task in String::from_utf8_lossy(&listed.stdout).lines() {
+        let tasks = self.ctr(&["tasks", "ls", "-q"]);
+        for task in String::from_utf8_lossy(&tasks.stdout).lines() {
             self.ctr(&["tasks", "kill", "-s", "SIGKILL", "-a", task]);
             self.ctr(&["tasks", "rm", "-f", task]);
         }
         let _ = kill(Pid::from_raw(self.containerd.id() as i32), Signal::SIGTERM);
         let _ = self.containerd.wait();
         let mounts = std::fs::read_to_string("/proc/self/mounts").unwrap_or_default();
-        let mut own_mounts: Vec<&str> = mounts
+        let mut node_mounts: Vec<&str> = mounts
             .lines()
             .filter_map(|line| line.split(' ').nth(1))
             .filter(|point| Path::new(point).starts_with(self.dir.path()))
             .collect();
-        own_mounts.sort_by_key(|point| std::cmp::Reverse(point.len()));
-        for point in own_mounts {
+        node_mounts.sort_by_key(|point| std::cmp::Reverse(point.len()));
+        for point in node_mounts {
             let _ = nix::mount::umount2(point, nix::mount::MntFlags::MNT_DETACH);
         }
         remove_cgroups(Path::new("/sys/fs/cgroup"), &self.id, 2);
@@ -222,14 +222,14 @@ impl Drop for Node {
         if std::thread::panicking() {
             eprintln!("--- the kubelet's log\n{}", self.kubelet_log());
         }
-        self.clean();
+        self.clean_up();
     }
 }
 
 /// The target directory that `cargo xtask images` wrote to.
-fn target() -> PathBuf {
-    let program = PathBuf::from(env!("CARGO_BIN_EXE_trireme-kubelet"));
+fn target_dir() -> PathBuf {
+    let binary = PathBuf::from(env!("CARGO_BIN_EXE_trireme-kubelet"));
     let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target");
-    let mut candidates = program.ancestors().map(Path::to_owned).chain([default.clone()]);
+    let mut candidates = binary.ancestors().map(Path::to_owned).chain([default.clone()]);
     candidates.find(|dir| dir.join("images").is_dir()).unwrap_or(default)
 }

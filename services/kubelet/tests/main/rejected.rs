@@ -1,6 +1,6 @@
 //! Pods that require confinement which the runtime does not support must not run with less confinement.
 
-use crate::node::{Node, until};
+use crate::node::{Node, wait_until};
 use serde_json::{Value, json};
 use trireme_kubelet::cri::Cri;
 
@@ -8,22 +8,29 @@ use trireme_kubelet::cri::Cri;
 async fn pods_that_cannot_be_confined_are_rejected() {
     let mut node = Node::start().await;
     let cri = Cri::connect(&node.endpoint()).await.unwrap();
-    let put = |node: &Node, name: &str, more: Value| {
+    let add_pod = |node: &Node, name: &str, overrides: Value| {
         let mut spec = json!({
             "containers": [{"name": "c", "image": "trireme.local/echo:1", "args": ["sleep", "3600"]}],
             "terminationGracePeriodSeconds": 2,
         });
-        spec.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        node.put(name, &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}));
+        spec.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
+        node.write_manifest(
+            name,
+            &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}),
+        );
     };
-    put(&node, "users", json!({"hostUsers": false}));
-    put(&node, "sysctl", json!({"securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward", "value": "1"}]}}));
-    put(&node, "groups", json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}}));
+    add_pod(&node, "users", json!({"hostUsers": false}));
+    add_pod(&node, "sysctl", json!({"securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward", "value": "1"}]}}));
+    add_pod(&node, "groups", json!({"securityContext": {"supplementalGroupsPolicy": "Strict"}}));
     let mount = json!({"name": "v", "mountPath": "/v", "readOnly": true, "recursiveReadOnly": "Enabled"});
     let container =
         json!({"name": "c", "image": "trireme.local/echo:1", "args": ["sleep", "3600"], "volumeMounts": [mount]});
-    put(&node, "ground", json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]}));
-    put(&node, "safe", json!({"securityContext": {"sysctls": [{"name": "net/ipv4/tcp_syncookies", "value": "1"}]}}));
+    add_pod(&node, "ground", json!({"containers": [container], "volumes": [{"name": "v", "emptyDir": {}}]}));
+    add_pod(
+        &node,
+        "safe",
+        json!({"securityContext": {"sysctls": [{"name": "net/ipv4/tcp_syncookies", "value": "1"}]}}),
+    );
     node.start_kubelet();
 
     for message in [
@@ -32,22 +39,24 @@ async fn pods_that_cannot_be_confined_are_rejected() {
         "SupplementalGroupsPolicy=Strict is not supported in this node",
         "requested recursive read-only mode, but it is not supported by the runtime",
     ] {
-        let plain = message.replace('\\', "");
-        until(&format!("the kubelet logs {message}"), 40, || async {
+        let unescaped = message.replace('\\', "");
+        wait_until(&format!("the kubelet logs {message}"), 40, || async {
             let log = std::fs::read_to_string(node.path("kubelet.log")).unwrap_or_default();
-            (log.contains(message) || log.contains(&plain)).then_some(())
+            (log.contains(message) || log.contains(&unescaped)).then_some(())
         })
         .await;
     }
-    until("the other Pod runs", 40, || async {
-        let all = cri.list_containers(None).await.unwrap();
-        all.iter()
-            .any(|run| run.labels.get("io.kubernetes.pod.name").is_some_and(|pod| pod == "safe-node"))
+    wait_until("the other Pod runs", 40, || async {
+        let containers = cri.list_containers(None).await.unwrap();
+        containers
+            .iter()
+            .any(|container| container.labels.get("io.kubernetes.pod.name").is_some_and(|pod| pod == "safe-node"))
             .then_some(())
     })
     .await;
     let sandboxes = cri.list_pod_sandboxes(None).await.unwrap();
-    let mut names: Vec<&str> = sandboxes.iter().filter_map(|one| Some(one.metadata.as_ref()?.name.as_str())).collect();
+    let mut names: Vec<&str> =
+        sandboxes.iter().filter_map(|sandbox| Some(sandbox.metadata.as_ref()?.name.as_str())).collect();
     names.sort_unstable();
     assert_eq!(names, ["ground-node", "safe-node"]);
     assert_eq!(cri.list_containers(None).await.unwrap().len(), 1, "only the admissible Pod has a sandbox");

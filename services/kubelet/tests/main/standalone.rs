@@ -1,6 +1,6 @@
-//! Static Pods, from manifest to container and back.
+//! The lifecycle of static Pods.
 
-use crate::node::{Node, until};
+use crate::node::{Node, wait_until};
 use nix::sys::signal::Signal;
 use serde_json::json;
 use std::path::Path;
@@ -10,14 +10,15 @@ use trireme_kubelet::cri::state::{ContainerState, PodState, Stage};
 /// The runtime's state of the Pod with this name.
 async fn pod(cri: &Cri, name: &str) -> Option<(String, PodState)> {
     let sandboxes = cri.list_pod_sandboxes(None).await.unwrap();
-    let sandbox = sandboxes.into_iter().find(|one| one.metadata.as_ref().is_some_and(|meta| meta.name == name))?;
+    let sandbox =
+        sandboxes.into_iter().find(|sandbox| sandbox.metadata.as_ref().is_some_and(|meta| meta.name == name))?;
     let uid = sandbox.metadata.unwrap().uid;
     let state = cri.pod_state(&uid).await.unwrap();
     Some((uid, state))
 }
 
-async fn running(cri: &Cri, name: &str, container: &str, restarts: u32) -> (String, ContainerState, PodState) {
-    until(&format!("{container} of {name} runs (restart {restarts})"), 40, || async {
+async fn wait_for_running(cri: &Cri, name: &str, container: &str, restarts: u32) -> (String, ContainerState, PodState) {
+    wait_until(&format!("{container} of {name} runs (restart {restarts})"), 40, || async {
         let (uid, state) = pod(cri, name).await?;
         let run = state.latest(container).filter(|run| run.stage == Stage::Running)?.clone();
         (run.annotated.restart_count == restarts).then_some((uid, run, state))
@@ -25,7 +26,7 @@ async fn running(cri: &Cri, name: &str, container: &str, restarts: u32) -> (Stri
     .await
 }
 
-fn cgroup(node: &Node, controller: &str, uid: &str, file: &str) -> String {
+fn read_cgroup_file(node: &Node, controller: &str, uid: &str, file: &str) -> String {
     let path = Path::new("/sys/fs/cgroup")
         .join(controller)
         .join(&node.id)
@@ -35,23 +36,23 @@ fn cgroup(node: &Node, controller: &str, uid: &str, file: &str) -> String {
 }
 
 /// The status code of an unauthenticated request.
-fn code(url: &str) -> String {
+fn http_status(url: &str) -> String {
     let curl = std::process::Command::new("curl").args(["-sk", "-o", "/dev/null", "-w", "%{http_code}", url]).output();
     String::from_utf8_lossy(&curl.unwrap().stdout).into_owned()
 }
 
-async fn log(run: &ContainerState, text: &str) {
-    until(&format!("the log contains {text:?}"), 10, || async {
+async fn wait_for_log(run: &ContainerState, text: &str) {
+    wait_until(&format!("the log contains {text:?}"), 10, || async {
         std::fs::read_to_string(&run.log_path).ok().filter(|log| log.contains(text))
     })
     .await;
 }
 
 #[tokio::test]
-async fn a_static_pod_from_manifest_to_container_and_back() {
+async fn static_pod_lifecycle() {
     let mut node = Node::start().await;
     let cri = Cri::connect(&node.endpoint()).await.unwrap();
-    node.put(
+    node.write_manifest(
         "web",
         &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "web", "labels": {"app": "web"}}, "spec": {
             "initContainers": [{"name": "first", "image": "trireme.local/echo:1", "args": ["env"], "env": [{"name": "STEP", "value": "init"}]}],
@@ -69,18 +70,19 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
             "terminationGracePeriodSeconds": 3,
         }}),
     );
-    node.healthz_port = std::net::TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).unwrap().port();
+    node.healthz_port =
+        std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr()).unwrap().port();
     node.start_kubelet();
-    let (uid, run, state) = running(&cri, "web-node", "echo", 0).await;
-    running(&cri, "web-node", "reader", 0).await;
+    let (uid, run, state) = wait_for_running(&cri, "web-node", "echo", 0).await;
+    wait_for_running(&cri, "web-node", "reader", 0).await;
     assert_eq!(state.latest("first").unwrap().exit_code, 0);
-    log(state.latest("first").unwrap(), "STEP=init").await;
+    wait_for_log(state.latest("first").unwrap(), "STEP=init").await;
 
-    let exec = |words: &[&str]| {
-        let words: Vec<String> = words.iter().map(|word| (*word).to_owned()).collect();
+    let exec = |args: &[&str]| {
+        let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
         let (cri, id) = (cri.clone(), run.id.clone());
         async move {
-            let response = cri.exec_sync(&id, &words, std::time::Duration::from_secs(10)).await.unwrap();
+            let response = cri.exec_sync(&id, &args, std::time::Duration::from_secs(10)).await.unwrap();
             String::from_utf8_lossy(&response.stdout).into_owned()
         }
     };
@@ -89,22 +91,26 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
     assert!(exec(&["/echo", "cat", "/etc/hosts"]).await.contains(&format!("{}\tweb-node", state.ips()[0])));
     assert!(exec(&["/echo", "ls", "/shared"]).await.contains("deep"));
     if Path::new("/sys/fs/cgroup/memory").exists() {
-        assert_eq!(cgroup(&node, "cpu", &uid, "cpu.shares"), "102", "100m of a core");
-        let own = Path::new("/sys/fs/cgroup/memory")
+        assert_eq!(read_cgroup_file(&node, "cpu", &uid, "cpu.shares"), "102", "100m of a core");
+        let container_cgroup = Path::new("/sys/fs/cgroup/memory")
             .join(&node.id)
             .join("kubepods/burstable")
             .join(format!("pod{uid}"))
             .join(&run.id);
-        assert_eq!(std::fs::read_to_string(own.join("memory.limit_in_bytes")).unwrap().trim(), (64 << 20).to_string());
+        assert_eq!(
+            std::fs::read_to_string(container_cgroup.join("memory.limit_in_bytes")).unwrap().trim(),
+            (64 << 20).to_string()
+        );
     }
 
     // Every HTTPS path requires authentication. Only the local `/healthz` endpoint does not.
     let port = node.port().await;
     for path in ["pods", "healthz", "livez", "metrics", "no/such/page"] {
-        assert_eq!(code(&format!("https://127.0.0.1:{port}/{path}")), "401", "/{path}");
+        assert_eq!(http_status(&format!("https://127.0.0.1:{port}/{path}")), "401", "/{path}");
     }
     let healthz = format!("http://127.0.0.1:{}/healthz", node.healthz_port);
-    until("healthz needs no authentication", 10, || async { (code(&healthz) == "200").then_some(()) }).await;
+    wait_until("healthz needs no authentication", 10, || async { (http_status(&healthz) == "200").then_some(()) })
+        .await;
 
     // After a crash, the restarted kubelet adopts the running containers.
     node.stop_kubelet(Signal::SIGKILL);
@@ -112,28 +118,30 @@ async fn a_static_pod_from_manifest_to_container_and_back() {
     node.port().await;
     let killed = node.ctr(&["tasks", "kill", "-s", "SIGKILL", &run.id]);
     assert!(killed.status.success());
-    let (_, again, state) = running(&cri, "web-node", "echo", 1).await;
-    assert_ne!(again.id, run.id);
-    assert_eq!(state.latest("reader").unwrap().annotated.restart_count, 0, "the other one was left alone");
+    let (_, restarted, state) = wait_for_running(&cri, "web-node", "echo", 1).await;
+    assert_ne!(restarted.id, run.id);
+    assert_eq!(state.latest("reader").unwrap().annotated.restart_count, 0, "the other container must not be restarted");
     assert_eq!(state.sandboxes.len(), 1);
 
-    // Removing the manifest removes everything of the Pod.
-    node.remove("web");
-    until("the Pod is gone", 30, || async { pod(&cri, "web-node").await.is_none().then_some(()) }).await;
-    until("its directories are removed", 10, || async {
+    // Removing the manifest removes the Pod and all its resources.
+    node.remove_manifest("web");
+    wait_until("the Pod is removed", 30, || async { pod(&cri, "web-node").await.is_none().then_some(()) }).await;
+    wait_until("its directories are removed", 10, || async {
         (!node.path("kubelet/pods").join(&uid).exists() && std::fs::read_dir(node.path("logs")).unwrap().count() == 0)
             .then_some(())
     })
     .await;
-    until("its cgroup is gone", 10, || async { cgroup(&node, "cpu", &uid, "cpu.shares").is_empty().then_some(()) })
-        .await;
+    wait_until("its cgroup is removed", 10, || async {
+        read_cgroup_file(&node, "cpu", &uid, "cpu.shares").is_empty().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn failing_containers_are_restarted_with_backoff() {
     let mut node = Node::start().await;
     let cri = Cri::connect(&node.endpoint()).await.unwrap();
-    node.put(
+    node.write_manifest(
         "crash",
         &json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "crash"}, "spec": {
             "containers": [
@@ -144,20 +152,20 @@ async fn failing_containers_are_restarted_with_backoff() {
         }}),
     );
     node.start_kubelet();
-    let second = until("the second run ended", 30, || async {
+    let second = wait_until("the second run exits", 30, || async {
         let (_, state) = pod(&cri, "crash-node").await?;
         state.latest("exits").filter(|run| run.annotated.restart_count == 1 && run.stage == Stage::Exited).cloned()
     })
     .await;
     assert_eq!(second.exit_code, 3);
-    running(&cri, "crash-node", "sick", 1).await;
-    let third = until("the third run", 30, || async {
+    wait_for_running(&cri, "crash-node", "sick", 1).await;
+    let third = wait_until("the third run starts", 30, || async {
         let (_, state) = pod(&cri, "crash-node").await?;
         state.latest("exits").filter(|run| run.annotated.restart_count == 2).cloned()
     })
     .await;
-    let pause = (third.created_at - second.finished_at) as f64 / 1e9;
-    assert!((10.0..16.0).contains(&pause), "the pause was {pause} s");
+    let backoff = (third.created_at - second.finished_at) as f64 / 1e9;
+    assert!((10.0..16.0).contains(&backoff), "the backoff was {backoff} s");
     let log = node.kubelet_log();
     assert!(log.contains("back-off") || log.contains("Back-off restarting failed container exits"), "{log}");
     assert!(log.contains("Container sick failed liveness probe, will be restarted"));
@@ -172,13 +180,15 @@ async fn orphaned_pods_are_stopped_after_a_restart() {
     let manifest = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "lost"}, "spec": {
         "terminationGracePeriodSeconds": 1,
         "containers": [{"name": "c", "image": "trireme.local/echo:1"}]}});
-    node.put("lost", &manifest);
+    node.write_manifest("lost", &manifest);
     node.start_kubelet();
-    let (uid, _, _) = running(&cri, "lost-node", "c", 0).await;
+    let (uid, _, _) = wait_for_running(&cri, "lost-node", "c", 0).await;
     node.stop_kubelet(Signal::SIGTERM);
-    node.remove("lost");
+    node.remove_manifest("lost");
     node.start_kubelet();
-    until("the orphan is gone", 30, || async { pod(&cri, "lost-node").await.is_none().then_some(()) }).await;
-    until("its directory is removed", 10, || async { (!node.path("kubelet/pods").join(&uid).exists()).then_some(()) })
-        .await;
+    wait_until("the orphan is removed", 30, || async { pod(&cri, "lost-node").await.is_none().then_some(()) }).await;
+    wait_until("its directory is removed", 10, || async {
+        (!node.path("kubelet/pods").join(&uid).exists()).then_some(())
+    })
+    .await;
 }

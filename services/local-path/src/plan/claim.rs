@@ -58,9 +58,8 @@ pub(crate) fn plan(claim: &PersistentVolumeClaim, class: &StorageClass, node: &s
             Plan::Reject("volumeBindingMode Immediate is not supported: use WaitForFirstConsumer".into())
         }
         None => Plan::Ignore,
-        Some(_) => {
-            unsupported(spec, class).map_or(Plan::Provision, |what| Plan::Reject(format!("{what} is not supported")))
-        }
+        Some(_) => unsupported(spec, class)
+            .map_or(Plan::Provision, |feature| Plan::Reject(format!("{feature} is not supported"))),
     }
 }
 
@@ -82,7 +81,8 @@ fn unsupported(spec: &PersistentVolumeClaimSpec, class: &StorageClass) -> Option
     features.into_iter().find(|(_, is_requested)| *is_requested).map(|(feature, _)| feature.to_owned())
 }
 
-/// The claim's volume on `node`, whose hostname label is `hostname`. It has no host path, so the data directory can move.
+/// The claim's volume on `node`, whose hostname label is `hostname`. It has no host path, so the data directory can
+/// move.
 pub(crate) fn volume(
     claim: &PersistentVolumeClaim,
     class: &StorageClass,
@@ -90,8 +90,8 @@ pub(crate) fn volume(
     hostname: &str,
 ) -> PersistentVolume {
     let name = volume_name(claim);
-    let wanted = claim.spec.clone().unwrap_or_default();
-    let size = wanted.resources.and_then(|resources| resources.requests?.remove_entry("storage"));
+    let spec = claim.spec.clone().unwrap_or_default();
+    let size = spec.resources.and_then(|resources| resources.requests?.remove_entry("storage"));
     let policy = class.reclaim_policy.as_deref().unwrap_or("Delete");
     let annotations = [(PROVISIONED_BY, PROVISIONER), (NODE, node)];
     PersistentVolume {
@@ -102,7 +102,7 @@ pub(crate) fn volume(
             ..ObjectMeta::default()
         },
         spec: Some(PersistentVolumeSpec {
-            access_modes: wanted.access_modes,
+            access_modes: spec.access_modes,
             capacity: Some(size.into_iter().collect()),
             claim_ref: Some(reference(claim)),
             csi: Some(CSIPersistentVolumeSource {
@@ -181,7 +181,7 @@ mod tests {
     #[test]
     fn unsupported_features_are_rejected_by_name() {
         let source = json!({"kind": "PersistentVolumeClaim", "name": "original"});
-        for (pointer, key, value, named) in [
+        for (pointer, key, value, expected) in [
             ("/claim/spec", "volumeMode", json!("Block"), "Block"),
             ("/claim/spec", "accessModes", json!(["ReadWriteOnce", "ReadWriteMany"]), "ReadWriteMany"),
             ("/claim/spec", "accessModes", json!(["ReadOnlyMany"]), "ReadOnlyMany"),
@@ -194,7 +194,7 @@ mod tests {
             ("/class", "volumeBindingMode", json!("Immediate"), "Immediate"),
         ] {
             let plan = plan_with(pointer, key, value);
-            assert!(matches!(&plan, Plan::Reject(reason) if reason.contains(named)), "{key}: {plan:?}");
+            assert!(matches!(&plan, Plan::Reject(reason) if reason.contains(expected)), "{key}: {plan:?}");
         }
     }
 

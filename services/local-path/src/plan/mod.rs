@@ -7,7 +7,8 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 /// Tells the PV controller to leave the volume's deletion to the named provisioner.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
-/// The node that has the directory. The node affinity cannot say this reliably: labels change and need not be unique.
+/// The node that has the directory. The node affinity cannot identify it reliably: labels change and need not be
+/// unique.
 const NODE: &str = "local-path.trireme.io/node";
 /// Holds a deleted volume until its directory is removed.
 pub(crate) const FINALIZER: &str = "external-provisioner.volume.kubernetes.io/finalizer";

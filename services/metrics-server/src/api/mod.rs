@@ -8,7 +8,7 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use serde_json::{Value, json};
 use trireme_aggregation::{Access, ApiGroup, FrontProxy, Handler, Request, Response, authorize};
-use trireme_client::{Client, Kept as _, Store};
+use trireme_client::{Cacheable as _, Client, Store};
 use trireme_machinery::status::Status;
 use trireme_service::actor::Address;
 

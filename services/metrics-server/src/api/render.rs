@@ -59,7 +59,10 @@ impl<'a> Metrics<'a> {
         match resource {
             Resource::Nodes => item["usage"] = usage(&self.total),
             Resource::Pods => {
-                let containers = self.containers.iter().map(|(name, used)| json!({"name": name, "usage": usage(used)}));
+                let containers = self
+                    .containers
+                    .iter()
+                    .map(|(name, container_usage)| json!({"name": name, "usage": usage(container_usage)}));
                 item["containers"] = containers.collect();
             }
         }

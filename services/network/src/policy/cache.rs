@@ -8,7 +8,8 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde::Deserialize;
 use serde_json::Value;
 use trireme_client::{
-    ApiResource, Change, Client, Informer, Kept, Known, Store, Subscription, Tasks, Wakes, parse_revision,
+    ApiResource, Cacheable, Change, Client, Informer, Store, Subscription, Tasks, Triggers, TypedResource,
+    parse_revision,
 };
 use trireme_machinery::shard::Identity;
 use trireme_machinery::tree;
@@ -38,7 +39,8 @@ impl Cache {
         Self { client: client.clone(), tasks: tasks.clone(), policies: Watch::start(client, tasks, ""), peers: None }
     }
 
-    /// The cluster as it is now. Waits for each kind's first list, since rules from a partial view would block known Pods.
+    /// The cluster as it is now. Waits for each kind's first list, since rules from a partial view would block known
+    /// Pods.
     pub(super) async fn snapshot(&mut self) -> Cluster {
         let policies: Vec<_> = self.policies.store().await.list().iter().map(|entry| entry.parsed.clone()).collect();
         if policies.is_empty() {
@@ -61,29 +63,29 @@ impl Cache {
     }
 
     /// Waits for a change and returns its cause. Cancel-safe.
-    pub(super) async fn changed(&mut self) -> Wakes {
+    pub(super) async fn changed(&mut self) -> Triggers {
         let Some(peers) = &mut self.peers else { return self.policies.changed().await };
         tokio::select! {
-            wakes = self.policies.changed() => wakes,
-            wakes = peers.pods.changed() => wakes,
-            wakes = peers.namespaces.changed() => wakes,
-            wakes = peers.dns.changed() => wakes,
+            triggers = self.policies.changed() => triggers,
+            triggers = peers.pods.changed() => triggers,
+            triggers = peers.namespaces.changed() => triggers,
+            triggers = peers.dns.changed() => triggers,
         }
     }
 
-    /// Consumes the changes that have already arrived, and adds their causes to `wakes`.
-    pub(super) fn drain(&mut self, wakes: &mut Wakes) {
+    /// Consumes the changes that have already arrived, and adds their causes to `triggers`.
+    pub(super) fn drain(&mut self, triggers: &mut Triggers) {
         if let Some(peers) = &mut self.peers {
-            peers.pods.drain(wakes);
-            peers.namespaces.drain(wakes);
-            peers.dns.drain(wakes);
+            peers.pods.drain(triggers);
+            peers.namespaces.drain(triggers);
+            peers.dns.drain(triggers);
         }
-        self.policies.drain(wakes);
+        self.policies.drain(triggers);
     }
 }
 
-/// The Pods with an address. A terminating Pod still reports the address that it has released, so among Pods with the same
-/// one, the newest that is not terminating comes last and wins.
+/// The Pods with an address. A terminating Pod still reports the address that it has released, so among Pods with the
+/// same one, the newest that is not terminating comes last and wins.
 fn by_address(mut pods: Vec<Arc<Entry<Option<Arc<Pod>>>>>) -> impl Iterator<Item = (Ipv4Addr, Arc<Pod>)> {
     pods.sort_by(|a, b| (!a.is_deleting, &a.created).cmp(&(!b.is_deleting, &b.created)));
     pods.into_iter().filter_map(|entry| entry.parsed.clone()).filter_map(|pod| Some((pod.address?, pod)))
@@ -106,19 +108,19 @@ impl<T: Parsed> Watch<T> {
     }
 
     /// Never returns once the informer has stopped, which it does only at shutdown.
-    async fn changed(&mut self) -> Wakes {
+    async fn changed(&mut self) -> Triggers {
         while let Some(event) = self.events.recv().await {
             if is_relevant(&event.change) {
-                return Wakes::from(event.cause);
+                return Triggers::from(event.cause);
             }
         }
         std::future::pending().await
     }
 
-    fn drain(&mut self, wakes: &mut Wakes) {
+    fn drain(&mut self, triggers: &mut Triggers) {
         while let Ok(event) = self.events.try_recv() {
             if is_relevant(&event.change) {
-                wakes.merge(Wakes::from(event.cause));
+                triggers.merge(Triggers::from(event.cause));
             }
         }
     }
@@ -132,7 +134,7 @@ fn is_relevant<T: Parsed>(change: &Change<Entry<T>>) -> bool {
     }
 }
 
-/// What is stored of an object.
+/// The cached form of an object.
 #[derive(Clone, Deserialize)]
 #[serde(from = "Value", bound = "T: Parsed")]
 struct Entry<T> {
@@ -161,7 +163,7 @@ impl<T: Parsed> From<Value> for Entry<T> {
     }
 }
 
-impl<T: Parsed> Kept for Entry<T> {
+impl<T: Parsed> Cacheable for Entry<T> {
     fn identity(&self) -> Identity<'_> {
         Identity { namespace: &self.namespace, name: &self.name, uid: &self.uid }
     }
@@ -177,7 +179,7 @@ impl<T: Parsed> Kept for Entry<T> {
 
 /// The part of a kind's objects that the planner reads.
 trait Parsed: Clone + PartialEq + Send + Sync + 'static {
-    type Kind: Known;
+    type Kind: TypedResource;
 
     fn parse(object: &Value) -> Self;
 }

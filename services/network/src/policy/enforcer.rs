@@ -1,9 +1,9 @@
-//! Keeps the kernel's table in line with the plan.
+//! Keeps the kernel's nftables table in sync with the plan.
 
 use std::time::{Duration, Instant};
 
 use tracing::Instrument as _;
-use trireme_client::Wakes;
+use trireme_client::Triggers;
 use trireme_netpol::Direction;
 use trireme_telemetry::SpanExt as _;
 
@@ -12,29 +12,30 @@ use super::plan::{Access, Cluster, Plan, plan};
 use crate::Error;
 use crate::plan::Settings;
 use crate::table::{Family, Table};
-use crate::trace::Reactions;
+use crate::trace::SyncTracer;
 
 /// The only writer of the policy table.
 #[derive(Debug)]
 pub struct Enforcer {
     settings: Settings,
     table: Table,
-    reactions: Reactions,
+    tracer: SyncTracer,
 }
 
 impl Enforcer {
-    /// An enforcer that replaces whatever table it finds.
+    /// Creates an enforcer, which replaces any existing table.
     #[must_use]
     pub fn new(settings: Settings, trace_window: Duration) -> Self {
         let table = Table::new(Family::Inet, &settings.name);
-        Self { settings, table, reactions: Reactions::new(trace_window) }
+        Self { settings, table, tracer: SyncTracer::new(trace_window) }
     }
 
-    /// Enforces the cluster's policies. Runs no command unless the rules have changed or [`Self::verify`] found them altered.
+    /// Enforces the cluster's policies. Runs no command unless the rules have changed or [`Self::verify`] found them
+    /// altered.
     ///
     /// # Errors
     /// nft failed, and the previous rules are still in force.
-    pub async fn sync(&mut self, cluster: &Cluster, wakes: &Wakes) -> Result<(), Error> {
+    pub async fn sync(&mut self, cluster: &Cluster, triggers: &Triggers) -> Result<(), Error> {
         let started = Instant::now();
         let plan = plan(cluster, &self.settings.node_name);
         let Settings { name, bridge, .. } = &self.settings;
@@ -43,7 +44,7 @@ impl Enforcer {
         if self.table.is_current(script.as_deref()) {
             return Ok(());
         }
-        let span = self.reactions.span("sync network policies", wakes);
+        let span = self.tracer.span("sync network policies", triggers);
         let result = match script {
             Some(script) => self.table.replace(script).instrument(span.clone()).await,
             None => self.table.delete().instrument(span.clone()).await,
@@ -53,20 +54,20 @@ impl Enforcer {
             metrics::counter!("trireme_network_policy_sync_failures_total").increment(1);
             return result;
         }
-        self.reactions.record(wakes);
+        self.tracer.record(triggers);
         metrics::histogram!("trireme_network_policy_sync_duration_seconds").record(started.elapsed());
         record_isolated_pods(&plan);
         span.in_scope(|| tracing::info!(policies = cluster.policies.len(), "network policies applied"));
         Ok(())
     }
 
-    /// Makes the next sync rewrite the table if another program has changed it.
+    /// Makes the next sync rewrite the table if another process has changed it.
     ///
     /// # Errors
     /// nft cannot be run.
     pub async fn verify(&mut self) -> Result<(), Error> {
         if self.table.detect_drift().await? {
-            tracing::warn!("another program changed the network policy rules; rewriting them");
+            tracing::warn!("another process changed the network policy rules; rewriting them");
         }
         Ok(())
     }

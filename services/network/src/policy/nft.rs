@@ -1,9 +1,9 @@
 //! Renders a plan as one nftables table.
 //!
-//! The `forward` hook sees routed packets and, with `br_netfilter`, those between two Pods of the bridge. It runs after the
-//! proxy has translated Service addresses and before masquerading, so rules see the real client and the real backend. The
-//! chain of a direction looks the local Pod up in a verdict map. A chain returns to allow a packet, so that one packet can
-//! pass both its sender's egress rules and its receiver's ingress rules.
+//! The `forward` hook sees routed packets and, with `br_netfilter`, those between two Pods of the bridge. It runs after
+//! the proxy has translated Service addresses and before masquerading, so rules see the real client and the real
+//! backend. The chain of a direction looks the local Pod up in a verdict map. A chain returns to allow a packet, so
+//! that one packet can pass both its sender's egress rules and its receiver's ingress rules.
 //!
 //! Packets that the node itself sends, such as probes, do not pass `forward` and are always allowed.
 
@@ -16,19 +16,19 @@ use super::plan::{Access, Allowance, Filter, Plan, Remote};
 
 /// nft's limit.
 const MAX_COMMENT_LENGTH: usize = 128;
-const KEEP_ESTABLISHED: &str = "ct state established,related accept";
+const ACCEPT_ESTABLISHED: &str = "ct state established,related accept";
 
 /// A script that creates the table.
 pub(super) fn script(plan: &Plan, table: &str, bridge: &str) -> String {
     let mut body = Body::default();
     let (from_pod, to_pod) = (format!("iifname \"{bridge}\""), format!("oifname \"{bridge}\""));
     // Pods get no IPv6 address, but their link-local ones would bypass the rules.
-    let mut forward = vec![KEEP_ESTABLISHED.to_owned(), format!("{from_pod} meta nfproto ipv6 drop")];
+    let mut forward = vec![ACCEPT_ESTABLISHED.to_owned(), format!("{from_pod} meta nfproto ipv6 drop")];
     if let Some(filter) = plan.get(&Direction::Egress) {
         body.filter(Direction::Egress, filter);
         forward.push(format!("{from_pod} jump egress"));
-        // A Pod may always reach its own node, but a Service is filtered alike wherever its endpoint happens to run.
-        let input = [KEEP_ESTABLISHED.to_owned(), format!("{from_pod} ct status dnat jump egress")];
+        // A Pod may always reach its own node, but a Service is filtered the same way wherever its endpoint runs.
+        let input = [ACCEPT_ESTABLISHED.to_owned(), format!("{from_pod} ct status dnat jump egress")];
         body.hook("input", &input);
     }
     if let Some(filter) = plan.get(&Direction::Ingress) {
@@ -98,10 +98,10 @@ impl<'a> Body<'a> {
 
     /// The name of the set of these addresses, which is declared at its first use.
     fn set(&mut self, addresses: &'a AddressSet) -> String {
-        let unused = self.set_numbers.len();
-        let number = *self.set_numbers.entry(addresses).or_insert(unused);
+        let next_number = self.set_numbers.len();
+        let number = *self.set_numbers.entry(addresses).or_insert(next_number);
         let name = format!("peers-{number}");
-        if number == unused {
+        if number == next_number {
             let elements: Vec<String> = addresses.ranges().map(|(first, last)| range(first, last)).collect();
             let definition = format!("type ipv4_addr; flags interval; elements = {{ {} }};", elements.join(", "));
             let _ = writeln!(self.sets, "  set {name} {{ {definition} }}");
@@ -114,8 +114,8 @@ fn range<T: Display + PartialEq>(first: T, last: T) -> String {
     if first == last { first.to_string() } else { format!("{first}-{last}") }
 }
 
-/// A policy's name is the only user text in the script. It must neither end the string nor exceed the limit, which would
-/// fail the transaction for all policies.
+/// A policy's name is the only user text in the script. It must neither end the string nor exceed the limit, which
+/// would fail the transaction for all policies.
 fn comment(policy: &str) -> String {
     policy.chars().filter(|c| c.is_ascii_alphanumeric() || "-./".contains(*c)).take(MAX_COMMENT_LENGTH).collect()
 }

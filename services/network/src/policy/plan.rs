@@ -70,7 +70,7 @@ fn filter(cluster: &Cluster, node: &str, direction: Direction) -> Filter {
         }
         // Resolving peers visits every Pod of the cluster, so all subjects share the result.
         let rules = policy.rules(direction).unwrap_or_default();
-        let rules: Vec<Resolved<'_>> = rules.iter().map(|rule| Resolved::new(rule, cluster)).collect();
+        let rules: Vec<ResolvedRule<'_>> = rules.iter().map(|rule| ResolvedRule::new(rule, cluster)).collect();
         let egress: Vec<Grant> = match direction {
             Direction::Ingress => Vec::new(),
             Direction::Egress => rules.iter().flat_map(|rule| rule.egress(cluster)).collect(),
@@ -92,13 +92,13 @@ fn filter(cluster: &Cluster, node: &str, direction: Direction) -> Filter {
 type Grant = (Remote, Option<PortRange>);
 
 /// A rule with its peers resolved to addresses.
-struct Resolved<'a> {
+struct ResolvedRule<'a> {
     rule: &'a Rule,
     /// `None` if no address matches.
     remote: Option<Remote>,
 }
 
-impl<'a> Resolved<'a> {
+impl<'a> ResolvedRule<'a> {
     fn new(rule: &'a Rule, cluster: &Cluster) -> Self {
         let Some(peers) = &rule.peers else { return Self { rule, remote: Some(Remote::Any) } };
         let mut ranges = Vec::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
-use trireme_client::{ApiResource, Client, ListParams, Tasks, Wakes};
+use trireme_client::{ApiResource, Client, ListParams, Tasks, Triggers};
 use trireme_service::health::Flag;
 
 use super::cache::Cache;
@@ -41,15 +41,15 @@ impl Controller {
         let mut resync = tokio::time::interval(self.sync_period);
         resync.set_missed_tick_behavior(MissedTickBehavior::Delay);
         resync.reset();
-        let mut wakes = Wakes::default();
+        let mut triggers = Triggers::default();
         let mut verify = false;
         loop {
-            cache.drain(&mut wakes);
+            cache.drain(&mut triggers);
             let cluster = cache.snapshot().await;
             let has_policies = !cluster.policies.is_empty();
-            match enforcer.reconcile(Apply { cluster, wakes: wakes.clone(), verify }).await {
+            match enforcer.reconcile(Apply { cluster, triggers: triggers.clone(), verify }).await {
                 Ok(()) => {
-                    wakes = Wakes::default();
+                    triggers = Triggers::default();
                     self.report(if has_policies { system::require_bridge_filtering().await } else { Ok(()) });
                     self.pods_may_start.send_replace(true);
                 }
@@ -63,7 +63,7 @@ impl Controller {
             verify = tokio::select! {
                 _ = resync.tick() => true,
                 causes = cache.changed() => {
-                    wakes.merge(causes);
+                    triggers.merge(causes);
                     false
                 }
             };
@@ -97,8 +97,8 @@ impl Controller {
 /// A request to enforce the policies of this state of the cluster.
 pub struct Apply {
     cluster: Cluster,
-    wakes: Wakes,
-    /// Also check whether another program has changed the table.
+    triggers: Triggers,
+    /// Also check whether another process has changed the table.
     verify: bool,
 }
 
@@ -106,10 +106,10 @@ impl Reconciler for Enforcer {
     type Request = Apply;
     type Response = ();
 
-    async fn reconcile(&mut self, Apply { cluster, wakes, verify }: Apply) -> Result<(), Error> {
+    async fn reconcile(&mut self, Apply { cluster, triggers, verify }: Apply) -> Result<(), Error> {
         if verify {
             self.verify().await?;
         }
-        self.sync(&cluster, &wakes).await
+        self.sync(&cluster, &triggers).await
     }
 }

@@ -2,6 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod agent;
-mod machine;
 mod policy;
 mod routes;
+mod topology;

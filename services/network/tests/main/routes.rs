@@ -7,17 +7,17 @@ use trireme_network::Error;
 use trireme_network::system::set_routes;
 use trireme_testkit::netns::Namespace;
 
-use crate::machine::{NEIGHBOUR, NODE_2, Wire};
+use crate::topology::{NEIGHBOUR, NODE_2, TestNetwork};
 
-fn set(node: &Namespace, wanted: &[(&str, Ipv4Addr)]) -> Result<bool, Error> {
-    let wanted: BTreeMap<_, _> = wanted.iter().map(|(range, via)| (range.parse().unwrap(), *via)).collect();
-    node.block_on(move || async move { set_routes(&wanted).await })
+fn set(node: &Namespace, desired: &[(&str, Ipv4Addr)]) -> Result<bool, Error> {
+    let desired: BTreeMap<_, _> = desired.iter().map(|(range, via)| (range.parse().unwrap(), *via)).collect();
+    node.block_on(move || async move { set_routes(&desired).await })
 }
 
 #[test]
-fn a_route_of_others_is_never_replaced() {
-    let wire = Wire::new();
-    let node = &wire.nodes[0];
+fn a_foreign_route_is_never_replaced() {
+    let network = TestNetwork::new();
+    let node = &network.nodes[0];
     let routes = || node.ip(&["route", "show"]).unwrap();
     node.ip(&["route", "add", "default", "via", &NEIGHBOUR.to_string()]).unwrap();
     node.ip(&["route", "add", "10.244.1.0/24", "via", &NEIGHBOUR.to_string()]).unwrap();
@@ -27,7 +27,7 @@ fn a_route_of_others_is_never_replaced() {
     let after = routes();
     assert!(after.contains(&format!("default via {NEIGHBOUR}")), "{after}");
     assert!(after.contains(&format!("10.244.1.0/24 via {NEIGHBOUR}")), "{after}");
-    assert!(after.contains(&format!("10.244.2.0/24 via {NODE_2}")), "what can be made is: {after}");
+    assert!(after.contains(&format!("10.244.2.0/24 via {NODE_2}")), "the route without a conflict is added: {after}");
 
     // A node changes its address, and is then removed.
     assert!(set(node, &[("10.244.2.0/24", NEIGHBOUR)]).unwrap());

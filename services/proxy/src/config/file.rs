@@ -12,7 +12,7 @@ use super::{Args, HEALTHZ_PORT};
 use crate::Error;
 
 /// Fields that are read, and those that every object has.
-const READ: [&str; 11] = [
+const KNOWN_FIELDS: [&str; 11] = [
     "kind",
     "apiVersion",
     "clientConnection",
@@ -29,15 +29,15 @@ const READ: [&str; 11] = [
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct File {
+struct ConfigFile {
     kind: String,
     api_version: String,
-    client_connection: Connection,
+    client_connection: ClientConnection,
     hostname_override: String,
     healthz_bind_address: String,
     mode: String,
-    iptables: Rules,
-    nftables: Rules,
+    iptables: ModeConfig,
+    nftables: ModeConfig,
     #[serde(rename = "clusterCIDR")]
     cluster_cidr: String,
     node_port_addresses: Option<Vec<String>>,
@@ -45,7 +45,7 @@ struct File {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-struct Connection {
+struct ClientConnection {
     kubeconfig: PathBuf,
     qps: f64,
     burst: u32,
@@ -53,7 +53,7 @@ struct Connection {
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Rules {
+struct ModeConfig {
     masquerade_bit: Option<u8>,
     masquerade_all: bool,
     sync_period: String,
@@ -61,36 +61,37 @@ struct Rules {
 }
 
 impl Args {
-    /// Applies the file of `--config`, if it is a KubeProxyConfiguration. As in kube-proxy, it overrides all flags except
-    /// `--hostname-override`.
+    /// Applies the file of `--config`, if it is a KubeProxyConfiguration. As in kube-proxy, it overrides all flags
+    /// except `--hostname-override`.
     ///
     /// # Errors
     /// The file can't be read, or is not a KubeProxyConfiguration.
-    pub fn completed(mut self) -> Result<Self, Error> {
+    pub fn with_config_file(mut self) -> Result<Self, Error> {
         let Some(path) = self.common.config.clone() else { return Ok(self) };
         let invalid = |reason: String| Error::File { path: path.clone(), reason };
         let text = std::fs::read_to_string(&path).map_err(|error| invalid(error.to_string()))?;
-        let all: Value = serde_saphyr::from_str(&text).map_err(|error| invalid(error.to_string()))?;
-        if all.get("kind").is_none() {
+        let document: Value = serde_saphyr::from_str(&text).map_err(|error| invalid(error.to_string()))?;
+        if document.get("kind").is_none() {
             // A file without a kind holds flags, which the harness has already read.
             return Ok(self);
         }
-        let file: File = serde_json::from_value(all.clone()).map_err(|error| invalid(error.to_string()))?;
+        let file: ConfigFile = serde_json::from_value(document.clone()).map_err(|error| invalid(error.to_string()))?;
         if file.kind != "KubeProxyConfiguration" || !file.api_version.starts_with("kubeproxy.config.k8s.io/") {
             let (version, kind) = (&file.api_version, &file.kind);
             return Err(invalid(format!("expected a KubeProxyConfiguration, found {version} {kind}")));
         }
-        let fields = all.as_object().into_iter().flatten();
+        let fields = document.as_object().into_iter().flatten();
         // The proxy always detects Pod traffic in this way.
         let is_implied = |name: &str, value: &Value| name == "detectLocalMode" && value == "ClusterCIDR";
-        let unread = fields
-            .filter(|(name, value)| !READ.contains(&name.as_str()) && !is_unset(value) && !is_implied(name, value));
-        self.unread = unread.map(|(name, _)| name.clone()).collect();
-        self.take(file).map_err(invalid)?;
+        let unsupported = fields.filter(|(name, value)| {
+            !KNOWN_FIELDS.contains(&name.as_str()) && !is_unset(value) && !is_implied(name, value)
+        });
+        self.unread = unsupported.map(|(name, _)| name.clone()).collect();
+        self.apply_file(file).map_err(invalid)?;
         Ok(self)
     }
 
-    fn take(&mut self, file: File) -> Result<(), String> {
+    fn apply_file(&mut self, file: ConfigFile) -> Result<(), String> {
         self.client.kubeconfig = Some(file.client_connection.kubeconfig).filter(|path| path != Path::new(""));
         self.client.kube_api_qps = Some(file.client_connection.qps).filter(|qps| *qps > 0.0);
         self.client.kube_api_burst = Some(file.client_connection.burst).filter(|burst| *burst > 0);
@@ -105,13 +106,13 @@ impl Args {
         };
         // Upstream's default.
         self.proxy_mode = if file.mode.is_empty() { "iptables".to_owned() } else { file.mode };
-        let rules = if self.proxy_mode == "iptables" { file.iptables } else { file.nftables };
-        self.nftables_masquerade_bit = rules.masquerade_bit.unwrap_or(14);
-        self.masquerade_all = rules.masquerade_all;
-        if let Some(period) = duration(&rules.sync_period)? {
+        let mode_config = if self.proxy_mode == "iptables" { file.iptables } else { file.nftables };
+        self.nftables_masquerade_bit = mode_config.masquerade_bit.unwrap_or(14);
+        self.masquerade_all = mode_config.masquerade_all;
+        if let Some(period) = duration(&mode_config.sync_period)? {
             self.nftables_sync_period = period;
         }
-        if let Some(period) = duration(&rules.min_sync_period)? {
+        if let Some(period) = duration(&mode_config.min_sync_period)? {
             self.nftables_min_sync_period = period;
         }
         self.cluster_cidr = file.cluster_cidr.split(',').map(str::to_owned).collect();
@@ -137,6 +138,16 @@ fn is_unset(value: &Value) -> bool {
         Value::String(text) => matches!(text.as_str(), "" | "0" | "0s"),
         Value::Array(items) => items.iter().all(is_unset),
         Value::Object(fields) => fields.values().all(is_unset),
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Args {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `with_config_file`")]
+    pub fn completed(self) -> Result<Self, Error> {
+        self.with_config_file()
     }
 }
 
@@ -222,7 +233,7 @@ winkernel:
         let path = dir.path().join("config.conf");
         std::fs::write(&path, file).unwrap();
         let config = format!("--config={}", path.display());
-        Args::parse_from(["kube-proxy", &config, "--hostname-override=node1"]).completed()
+        Args::parse_from(["kube-proxy", &config, "--hostname-override=node1"]).with_config_file()
     }
 
     #[test]
@@ -236,7 +247,7 @@ winkernel:
         let options = args.options().unwrap();
         assert_eq!((options.cluster_cidrs.len(), options.masquerade_mark), (1, 0x4000));
         let NodePorts::Within(ranges) = options.node_ports else {
-            panic!("in this mode all addresses have node ports")
+            panic!("iptables mode serves node ports on all addresses")
         };
         assert_eq!(ranges.iter().map(ToString::to_string).collect::<Vec<_>>(), ["0.0.0.0/0"]);
     }

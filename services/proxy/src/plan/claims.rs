@@ -88,7 +88,7 @@ pub(crate) struct Changes<K, V> {
 }
 
 impl<K: Ord, V> Changes<K, V> {
-    /// Applies them to a copy of the map. Returns whether a key was added or removed.
+    /// Applies the changes to a copy of the map. Returns whether a key was added or removed.
     pub(crate) fn apply(self, map: &mut BTreeMap<K, V>) -> bool {
         let keys_differ = !self.before.keys().eq(self.after.keys());
         for key in self.before.keys() {

@@ -17,7 +17,7 @@ type Address = (Ipv4Addr, u16);
 /// A set or map, and a key in it.
 type Element = (&'static str, String);
 
-/// The work of an update depends only on the Services that changed, unless the Node changed.
+/// The plan of all Services. An update replans only the Services that changed, unless the Node changed.
 #[derive(Debug, Default)]
 pub(crate) struct Plan {
     /// `None` before the first update.
@@ -39,14 +39,14 @@ impl Plan {
     pub(crate) fn update(
         &mut self,
         catalog: &Catalog,
-        all: bool,
+        replan_all: bool,
         node: NodeView,
         mode: Mode,
         options: &Options,
     ) -> bool {
-        let all = all || self.node.as_ref() != Some(&node);
-        let mut groups = catalog.take(all);
-        if all {
+        let replan_all = replan_all || self.node.as_ref() != Some(&node);
+        let mut groups = catalog.take(replan_all);
+        if replan_all {
             for name in self.ports.keys() {
                 groups.entry(name.clone()).or_default();
             }
@@ -67,7 +67,7 @@ impl Plan {
             }
         }
         self.node = Some(node);
-        all || !groups.is_empty()
+        replan_all || !groups.is_empty()
     }
 
     fn update_service(&mut self, name: &ServiceName, group: &Group, node: &NodeView, mode: Mode, options: &Options) {

@@ -1,7 +1,7 @@
 //! Renders the routing as iptables chains.
 //!
-//! iptables has no tables of one's own, so each proxy's chains share a prefix. `nat` translates connections, and `filter`
-//! refuses those that were not translated. Lookups are linear in the number of service ports.
+//! iptables has no user-defined tables, so each proxy's chains share a prefix. `nat` translates connections, and
+//! `filter` rejects those that were not translated. Lookups are linear in the number of service ports.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use super::routing::{Chain, ChainKind, Frontend, Rejection, Routing, Rule, Sourc
 /// iptables' limit.
 const MAX_NAME_LENGTH: usize = 28;
 
-/// A proxy's share of one table.
+/// A proxy's part of one table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
     /// The rules of each of its chains.
@@ -22,15 +22,15 @@ pub(crate) struct Table {
     pub(crate) hooks: Vec<String>,
 }
 
-/// By name, in the order in which they are written.
+/// The tables with their names, in the order in which they are written.
 pub(crate) type Tables = [(&'static str, Table); 2];
 
-/// `nat` comes first: a service port that gains an endpoint is then translated before its refusal is removed.
+/// `nat` comes first: a service port that gains an endpoint is then translated before its reject rule is removed.
 pub(crate) fn empty() -> Tables {
     [("nat", Table::default()), ("filter", Table::default())]
 }
 
-/// Starts the name of each chain of the proxy with these options.
+/// The prefix of the chain names of the proxy with these options.
 pub(crate) fn prefix(options: &Options) -> String {
     format!("TRI-{}-", hex::encode_upper(&Sha256::digest(options.table.as_bytes())[..3]))
 }
@@ -50,7 +50,7 @@ struct Lookup {
 impl Lookup {
     fn push(&mut self, frontend: &Frontend, action: &str) {
         let rules = if frontend.address.is_some() { &mut self.services } else { &mut self.node_ports };
-        rules.push(format!("{} {action}", matches(frontend)));
+        rules.push(format!("{} {action}", match_args(frontend)));
     }
 }
 
@@ -102,7 +102,7 @@ impl Renderer<'_> {
         for (frontend, rejection) in &self.routing.rejections {
             lookup.push(frontend, if *rejection == Rejection::Drop { "-j DROP" } else { "-j REJECT" });
         }
-        // Matches only ports that no Service has, since the others have been translated or refused by now.
+        // Matches only ports that no Service has, since the others have been translated or rejected by now.
         lookup.services.extend(self.routing.cluster_ips.iter().map(|address| format!("-d {address} -j REJECT")));
         self.add_lookup(&mut table, lookup);
         let hook = |chain| format!("{chain} -m conntrack --ctstate NEW -j {}SERVICES", self.prefix);
@@ -147,7 +147,7 @@ impl Renderer<'_> {
             Rule::Masquerade(source) => self.for_source(*source, &format!("-j {prefix}MARK-MASQ")),
             Rule::MasqueradeClusterIp { frontend, except_from_pods } => {
                 let target = if *except_from_pods { "MARK-NON-PODS" } else { "MARK-MASQ" };
-                vec![format!("{} -j {prefix}{target}", matches(frontend))]
+                vec![format!("{} -j {prefix}{target}", match_args(frontend))]
             }
             Rule::Goto(source, target) => self.for_source(*source, &format!("-g {}", self.name(target))),
             Rule::FollowAffinity { endpoint, seconds } => {
@@ -196,13 +196,13 @@ impl Renderer<'_> {
     }
 }
 
-fn matches(Frontend { address, protocol, port }: &Frontend) -> String {
+fn match_args(Frontend { address, protocol, port }: &Frontend) -> String {
     let destination = address.map(|address| format!("-d {address} ")).unwrap_or_default();
     format!("{destination}-p {protocol} --dport {port}")
 }
 
-/// The chain's subject, which its name is too short for. It consists of DNS labels, so it needs no escaping and fits the
-/// limit of 255 characters.
+/// The chain's subject, which its name is too short for. It consists of DNS labels, so it needs no escaping and fits
+/// the limit of 255 characters.
 fn comment(chain: &Chain) -> String {
     format!("-m comment --comment \"{}\"", chain.subject)
 }

@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use super::options::{NodePorts, Options};
 use super::routing::{Chain, ChainKind, Firewall, Frontend, Rejection, Routing, Rule, Source};
-use crate::choice::Choice;
+use crate::usable_endpoints::UsableEndpoints;
 use crate::view::{NodeView, ServicePort};
 
 /// The routing of these service ports on this node.
@@ -18,9 +18,9 @@ pub(crate) fn route<'a>(
         routing.node_port_ips.extend(&node.addresses);
     }
     for port in ports {
-        let planner = Planner { port, choice: Choice::new(port, node), options };
-        planner.cluster_ip(&mut routing);
-        planner.external(&mut routing);
+        let planner = Planner { port, usable: UsableEndpoints::new(port, node), options };
+        planner.route_cluster_ip(&mut routing);
+        planner.route_external(&mut routing);
     }
     routing
 }
@@ -28,12 +28,12 @@ pub(crate) fn route<'a>(
 /// Plans one service port.
 struct Planner<'a> {
     port: &'a ServicePort,
-    choice: Choice,
+    usable: UsableEndpoints,
     options: &'a Options,
 }
 
 impl Planner<'_> {
-    fn cluster_ip(&self, routing: &mut Routing) {
+    fn route_cluster_ip(&self, routing: &mut Routing) {
         let port = self.port;
         routing.cluster_ips.insert(port.cluster_ip);
         if self.endpoints(port.internal_local).is_empty() {
@@ -44,8 +44,8 @@ impl Planner<'_> {
         }
     }
 
-    /// External IPs, load balancers and the node port.
-    fn external(&self, routing: &mut Routing) {
+    /// Routes the external IPs, the load balancer addresses and the node port.
+    fn route_external(&self, routing: &mut Routing) {
         let port = self.port;
         let addresses = port.external_ips.iter().chain(&port.load_balancer_ips).map(|address| self.frontend(*address));
         let node_port =
@@ -58,7 +58,7 @@ impl Planner<'_> {
             routing.rejections.extend(frontends.iter().map(|frontend| (*frontend, self.rejection())));
         }
         // Even with the Local policy, this node and its Pods may use any endpoint of the cluster.
-        if !self.choice.cluster.is_empty() {
+        if !self.usable.cluster.is_empty() {
             let chain = self.external_chain(routing);
             routing.dispatch.extend(frontends.iter().map(|frontend| (*frontend, chain.clone())));
         }
@@ -79,7 +79,7 @@ impl Planner<'_> {
             }
             rules.extend([Rule::Masquerade(Source::Node), Rule::Goto(Source::Node, cluster)]);
             // The client's address is preserved: a local endpoint's reply passes through this node anyway.
-            if !self.choice.local.is_empty() {
+            if !self.usable.local.is_empty() {
                 rules.push(Rule::Goto(Source::Any, self.balancing_chain(routing, true)));
             }
         } else {
@@ -123,7 +123,7 @@ impl Planner<'_> {
     }
 
     fn endpoints(&self, local: bool) -> &[(Ipv4Addr, u16)] {
-        if local { &self.choice.local } else { &self.choice.cluster }
+        if local { &self.usable.local } else { &self.usable.cluster }
     }
 
     fn frontend(&self, address: Ipv4Addr) -> Frontend {
@@ -131,7 +131,7 @@ impl Planner<'_> {
     }
 
     fn rejection(&self) -> Rejection {
-        if self.choice.any { Rejection::Drop } else { Rejection::Reject }
+        if self.usable.has_any { Rejection::Drop } else { Rejection::Reject }
     }
 
     fn chain(&self, kind: ChainKind, suffix: &str) -> Chain {

@@ -1,7 +1,7 @@
 //! How Service traffic is routed, independent of the proxy mode.
 //!
-//! A packet's [`Frontend`] selects the chain of a service port. That chain marks the packet for masquerading if the reply
-//! would not otherwise return through this node, and picks an endpoint, whose chain rewrites the destination.
+//! A packet's [`Frontend`] selects the chain of a service port. That chain marks the packet for masquerading if the
+//! reply would not otherwise return through this node, and picks an endpoint, whose chain rewrites the destination.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
@@ -16,7 +16,7 @@ use crate::view::Protocol;
 pub(crate) struct Routing {
     /// The addresses that serve node ports, unless those are configured as ranges.
     pub(super) node_port_ips: BTreeSet<Ipv4Addr>,
-    /// A connection to one of these that no chain has translated is refused.
+    /// A connection to one of these that no chain has translated is rejected.
     pub(super) cluster_ips: BTreeSet<Ipv4Addr>,
     /// The first chain of each frontend that has endpoints.
     pub(super) dispatch: BTreeMap<Frontend, Chain>,
@@ -71,7 +71,7 @@ pub(super) enum ChainKind {
 }
 
 impl Chain {
-    /// Keeps names unique when they are cut to the kernel's limit.
+    /// Keeps names unique when they are truncated to the kernel's limit.
     pub(super) fn hash(&self) -> String {
         hex::encode(Sha256::digest(self.subject.as_bytes()))
     }

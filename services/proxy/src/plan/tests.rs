@@ -63,12 +63,16 @@ fn slice(rng: &mut StdRng, number: u8) -> Value {
 }
 
 /// Writes or deletes an object. As in a watch, a deletion may carry a state that was never reported.
-fn change<K>(rng: &mut StdRng, objects: &mut BTreeMap<u8, Arc<K>>, make: fn(&mut StdRng, u8) -> Value) -> Change<K>
+fn random_change<K>(
+    rng: &mut StdRng,
+    objects: &mut BTreeMap<u8, Arc<K>>,
+    generate: fn(&mut StdRng, u8) -> Value,
+) -> Change<K>
 where
     K: serde::de::DeserializeOwned,
 {
     let number = rng.random_range(0..SERVICES);
-    let new: Arc<K> = Arc::new(serde_json::from_str(&make(rng, number).to_string()).unwrap());
+    let new: Arc<K> = Arc::new(serde_json::from_str(&generate(rng, number).to_string()).unwrap());
     if rng.random_bool(0.2) && objects.remove(&number).is_some() {
         return Change::Deleted(new);
     }
@@ -124,8 +128,8 @@ fn the_incremental_plan_equals_the_full_plan() {
             for _ in 0..rng.random_range(0..4) {
                 match rng.random_range(0..10) {
                     0 => node.addresses = vec![[192, 168, 0, rng.random_range(1..3)].into()],
-                    1..5 => catalog.record_service(change::<Service>(rng, &mut services, service)),
-                    _ => catalog.record_slice(change::<EndpointSlice>(rng, &mut slices, slice)),
+                    1..5 => catalog.record_service(random_change::<Service>(rng, &mut services, service)),
+                    _ => catalog.record_slice(random_change::<EndpointSlice>(rng, &mut slices, slice)),
                 }
             }
             incremental.update(&catalog, false, node.clone(), Mode::Nftables, &options);

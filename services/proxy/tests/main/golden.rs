@@ -17,19 +17,19 @@ fn check(name: &str) {
     let case = std::fs::read_to_string(dir.join(format!("{name}.yaml"))).unwrap();
     let case: Case = serde_saphyr::from_str(&case).unwrap();
     let options = options("kube-proxy");
-    let mut present = None::<Ruleset>;
+    let mut current = None::<Ruleset>;
     let mut scripts = String::new();
     for (number, step) in case.steps.iter().enumerate() {
         let node = NodeView::new("node-1", step.node.as_ref());
-        let wanted = plan(&service_ports(&arcs(&step.services), &arcs(&step.slices), &node), &node, &options);
-        let script = match &present {
+        let desired = plan(&service_ports(&arcs(&step.services), &arcs(&step.slices), &node), &node, &options);
+        let script = match &current {
             // The fixed part has a golden script of its own.
-            None if name != "base" => update(&options.table, &Ruleset::default(), &wanted),
-            None => rewrite(&options.table, &base(&options), &wanted),
-            Some(present) => update(&options.table, present, &wanted),
+            None if name != "base" => update(&options.table, &Ruleset::default(), &desired),
+            None => rewrite(&options.table, &base(&options), &desired),
+            Some(current) => update(&options.table, current, &desired),
         };
         scripts += &format!("# step {}\n{script}\n", number + 1);
-        present = Some(wanted);
+        current = Some(desired);
     }
     let file = dir.join(format!("{name}.nft"));
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
@@ -40,12 +40,12 @@ fn check(name: &str) {
 }
 
 #[test]
-fn the_fixed_part() {
+fn base_table() {
     check("base");
 }
 
 #[test]
-fn a_service_as_its_endpoints_come_and_go() {
+fn cluster_ip_with_changing_endpoints() {
     check("cluster-ip");
 }
 

@@ -2,6 +2,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
 mod golden;
-mod machine;
 mod objects;
+mod topology;
 mod traffic;

@@ -8,16 +8,16 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
-use trireme_client::{Store, Wakes};
+use trireme_client::{Store, Triggers};
 use trireme_proxy::Mode;
 use trireme_proxy::actor::{SyncActor, SyncRules};
-use trireme_proxy::nft::{self, Monitor, Seen};
-use trireme_proxy::sync::{Progress, Syncer, World};
-use trireme_testkit::netns::{self, Namespace, ask};
+use trireme_proxy::nft::{self, Monitor, MonitorEvent};
+use trireme_proxy::sync::{Progress, Stores, Syncer};
+use trireme_testkit::netns::{self, Namespace, fetch};
 use trireme_testkit::poll::{self, PATIENCE};
 
-use crate::machine::{GATEWAY, Machine, NEIGHBOUR, NODE, WITNESS, pod_ip, serve_tcp, serve_udp, udp};
 use crate::objects::{State, options};
+use crate::topology::{GATEWAY, NEIGHBOUR, NODE, TestNetwork, WITNESS_PORT, pod_ip, serve_tcp, serve_udp, udp};
 
 const SERVICE: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 5);
 
@@ -47,10 +47,10 @@ fn state(spec: &str, protocol: &str, endpoints: &[u8]) -> State {
         .iter()
         .map(|pod| format!("{{addresses: [{}], conditions: {{ready: true}}, nodeName: node-1}}", pod_ip(*pod)))
         .collect();
-    state_of(spec, protocol, &endpoints.join(", "))
+    state_with_endpoints(spec, protocol, &endpoints.join(", "))
 }
 
-fn state_of(spec: &str, protocol: &str, endpoints: &str) -> State {
+fn state_with_endpoints(spec: &str, protocol: &str, endpoints: &str) -> State {
     let text = format!(
         "node: {{metadata: {{name: node-1}}, status: {{addresses: [{{type: InternalIP, address: {NODE}}}]}}}}\n\
          services:\n\
@@ -65,8 +65,8 @@ fn state_of(spec: &str, protocol: &str, endpoints: &str) -> State {
     serde_saphyr::from_str(&text).unwrap()
 }
 
-fn world(state: &State) -> World {
-    World {
+fn stores(state: &State) -> Stores {
+    Stores {
         services: Store::of(Vec::new(), state.services.clone()),
         slices: Store::of(Vec::new(), state.slices.clone()),
         nodes: Store::of(Vec::new(), state.node.clone()),
@@ -82,8 +82,8 @@ struct Proxy {
 }
 
 impl Proxy {
-    fn new(machine: &Machine, mode: Mode) -> Self {
-        Self { node: Arc::clone(&machine.node), mode, syncer: None }
+    fn new(network: &TestNetwork, mode: Mode) -> Self {
+        Self { node: Arc::clone(&network.node), mode, syncer: None }
     }
 
     /// Syncs this state with a new syncer, as after a restart.
@@ -94,15 +94,15 @@ impl Proxy {
 
     /// Syncs the rules to a state, and returns the number of transactions.
     fn sync(&mut self, state: &State) -> usize {
-        let world = world(state);
+        let stores = stores(state);
         let (syncer, mode) = (self.syncer.take(), self.mode);
         let (syncer, transactions) = self.node.block_on(move || async move {
             let mut syncer = match syncer {
-                Some(syncer) => syncer.seeing(world),
-                None => Syncer::new(options("kube-proxy-test"), world, Duration::from_secs(600), Progress::default())
+                Some(syncer) => syncer.with_stores(stores),
+                None => Syncer::new(options("kube-proxy-test"), stores, Duration::from_secs(600), Progress::default())
                     .with_mode(mode),
             };
-            let transactions = syncer.sync(&Wakes::default()).await.unwrap();
+            let transactions = syncer.sync(&Triggers::default()).await.unwrap();
             (syncer, transactions)
         });
         self.syncer = Some(syncer);
@@ -111,86 +111,86 @@ impl Proxy {
 
     fn verify(&mut self) -> bool {
         let mut syncer = self.syncer.take().unwrap();
-        let (syncer, right) = self.node.block_on(move || async move {
-            let right = syncer.verify().await;
-            (syncer, right)
+        let (syncer, in_sync) = self.node.block_on(move || async move {
+            let in_sync = syncer.verify().await;
+            (syncer, in_sync)
         });
         self.syncer = Some(syncer);
-        right
+        in_sync
     }
 }
 
-fn refused(result: std::io::Result<String>) -> bool {
+fn is_refused(result: std::io::Result<String>) -> bool {
     result.is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
 /// Whether a client's packets to this address get no response.
-fn dropped(client: &Namespace, address: Ipv4Addr, port: u16, node: Ipv4Addr) -> bool {
-    client.is_ignored_by(address, port, (node, WITNESS)).unwrap()
+fn is_dropped(client: &Namespace, address: Ipv4Addr, port: u16, node: Ipv4Addr) -> bool {
+    client.is_blackholed(address, port, (node, WITNESS_PORT)).unwrap()
 }
 
 /// Whether the Service's address is unreachable: connections are dropped or fail. Without rules, its packets loop
 /// between routers.
-fn unserved(client: &Namespace) -> bool {
-    dropped(client, SERVICE, 80, GATEWAY) || client.ask(SERVICE, 80).is_err()
+fn is_unreachable(client: &Namespace) -> bool {
+    is_dropped(client, SERVICE, 80, GATEWAY) || client.fetch(SERVICE, 80).is_err()
 }
 
 /// The distinct servers that respond to `times` connections of a client.
 fn responders(client: &Namespace, address: Ipv4Addr, port: u16, times: usize) -> Vec<String> {
     let mut names: Vec<String> = client
-        .run(move || (0..times).map(|_| ask(address, port).unwrap().split(' ').next().unwrap().to_owned()).collect());
+        .run(move || (0..times).map(|_| fetch(address, port).unwrap().split(' ').next().unwrap().to_owned()).collect());
     names.sort();
     names.dedup();
     names
 }
 
 fn a_cluster_ip_reaches_exactly_the_current_endpoints(mode: Mode) {
-    let machine = Machine::new(3);
-    let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
-    let mut proxy = Proxy::new(&machine, mode);
+    let network = TestNetwork::new(3);
+    let [first, second, client] = &network.pods[..] else { panic!("three pods") };
+    let mut proxy = Proxy::new(&network, mode);
     serve_tcp(first, 8080, "first");
     serve_tcp(second, 8080, "second");
 
     // Without endpoints, connections are refused, both from a Pod and from the node itself.
     proxy.sync(&state("", "TCP", &[]));
-    assert!(refused(client.ask(SERVICE, 80)), "from a pod");
-    assert!(refused(machine.node.ask(SERVICE, 80)), "from the node");
+    assert!(is_refused(client.fetch(SERVICE, 80)), "from a pod");
+    assert!(is_refused(network.node.fetch(SERVICE, 80)), "from the node");
 
     assert_eq!(proxy.sync(&state("", "TCP", &[0, 1])), 1);
     assert_eq!(proxy.sync(&state("", "TCP", &[0, 1])), 0, "nothing to do");
-    for asker in [client, &*machine.node, &machine.neighbour, first] {
-        assert_eq!(responders(asker, SERVICE, 80, 40), ["first", "second"]);
+    for source in [client, &*network.node, &network.neighbour, first] {
+        assert_eq!(responders(source, SERVICE, 80, 40), ["first", "second"]);
     }
     // The endpoint sees a Pod's own address. Other clients are masqueraded.
-    assert!(client.ask(SERVICE, 80).unwrap().ends_with(&format!(" {}", pod_ip(2))));
-    assert!(machine.neighbour.ask(SERVICE, 80).unwrap().ends_with(&format!(" {GATEWAY}")));
+    assert!(client.fetch(SERVICE, 80).unwrap().ends_with(&format!(" {}", pod_ip(2))));
+    assert!(network.neighbour.fetch(SERVICE, 80).unwrap().ends_with(&format!(" {GATEWAY}")));
     // A port that the Service does not have.
-    assert!(refused(client.ask(SERVICE, 81)));
+    assert!(is_refused(client.fetch(SERVICE, 81)));
 
     // An endpoint is removed under traffic. No connection fails, and no later connection reaches it.
     let (stop, responses) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
     let (stopped, count) = (Arc::clone(&stop), Arc::clone(&responses));
     let traffic = client.spawn(move || {
-        let mut seen = Vec::new();
+        let mut results = Vec::new();
         while !stopped.load(Ordering::SeqCst) {
-            seen.push((Instant::now(), ask(SERVICE, 80)));
+            results.push((Instant::now(), fetch(SERVICE, 80)));
             count.fetch_add(1, Ordering::SeqCst);
         }
-        seen
+        results
     });
-    let flows = || {
+    let wait_for_traffic = || {
         let before = responses.load(Ordering::SeqCst);
         let more = || responses.load(Ordering::SeqCst).checked_sub(before + 50).context("too few responses");
         poll::until("traffic", PATIENCE, more).unwrap();
     };
-    flows();
+    wait_for_traffic();
     proxy.sync(&state("", "TCP", &[1]));
     let changed = Instant::now();
-    flows();
+    wait_for_traffic();
     stop.store(true, Ordering::SeqCst);
-    let seen = traffic.join().unwrap();
-    assert!(seen.iter().any(|(at, _)| *at > changed), "traffic went on");
-    for (at, response) in seen {
+    let results = traffic.join().unwrap();
+    assert!(results.iter().any(|(at, _)| *at > changed), "traffic continued after the change");
+    for (at, response) in results {
         let response = response.unwrap();
         assert!(at < changed || response.starts_with("second"), "{response} after the change");
     }
@@ -200,45 +200,45 @@ fn a_cluster_ip_reaches_exactly_the_current_endpoints(mode: Mode) {
 
     // After the Service is deleted, its address is unreachable and none of its rules remain.
     proxy.sync(&serde_saphyr::from_str("{}").unwrap());
-    assert!(unserved(client));
+    assert!(is_unreachable(client));
 }
 
 fn node_ports_and_the_clients_address(mode: Mode) {
-    let machine = Machine::new(2);
-    let [server, client] = &machine.pods[..] else { panic!("two pods") };
-    let mut proxy = Proxy::new(&machine, mode);
+    let network = TestNetwork::new(2);
+    let [server, client] = &network.pods[..] else { panic!("two pods") };
+    let mut proxy = Proxy::new(&network, mode);
     serve_tcp(server, 8080, "server");
 
     proxy.sync(&state(", type: NodePort", "TCP", &[0]));
-    let response = machine.neighbour.ask(NODE, 30080).unwrap();
+    let response = network.neighbour.fetch(NODE, 30080).unwrap();
     assert_eq!(response, format!("server {GATEWAY}"), "masqueraded");
     assert_eq!(responders(client, NODE, 30080, 3), ["server"]);
-    assert_eq!(responders(&machine.node, NODE, 30080, 3), ["server"]);
-    assert!(refused(machine.neighbour.ask(NODE, 30081)));
+    assert_eq!(responders(&network.node, NODE, 30080, 3), ["server"]);
+    assert!(is_refused(network.neighbour.fetch(NODE, 30081)));
 
     proxy.sync(&state(", type: NodePort, externalTrafficPolicy: Local", "TCP", &[0]));
-    let response = machine.neighbour.ask(NODE, 30080).unwrap();
+    let response = network.neighbour.fetch(NODE, 30080).unwrap();
     assert_eq!(response, format!("server {NEIGHBOUR}"), "the client's address is kept");
 
     // The endpoint is declared on another node, but runs here so that it responds. External traffic is dropped, and
     // traffic from this node and its Pods is served.
     let elsewhere = format!("{{addresses: [{}], conditions: {{ready: true}}, nodeName: node-2}}", pod_ip(0));
-    proxy.sync(&state_of(", type: NodePort, externalTrafficPolicy: Local", "TCP", &elsewhere));
-    assert!(dropped(&machine.neighbour, NODE, 30080, NODE), "dropped for others");
+    proxy.sync(&state_with_endpoints(", type: NodePort, externalTrafficPolicy: Local", "TCP", &elsewhere));
+    assert!(is_dropped(&network.neighbour, NODE, 30080, NODE), "external traffic is dropped");
     assert_eq!(responders(client, NODE, 30080, 3), ["server"]);
-    assert_eq!(responders(&machine.node, NODE, 30080, 3), ["server"]);
+    assert_eq!(responders(&network.node, NODE, 30080, 3), ["server"]);
 
-    proxy.sync(&state_of(", internalTrafficPolicy: Local", "TCP", &elsewhere));
-    assert!(dropped(client, SERVICE, 80, GATEWAY), "no endpoint here");
+    proxy.sync(&state_with_endpoints(", internalTrafficPolicy: Local", "TCP", &elsewhere));
+    assert!(is_dropped(client, SERVICE, 80, GATEWAY), "no local endpoint");
 
     proxy.sync(&state(", type: NodePort", "TCP", &[]));
-    assert!(refused(machine.neighbour.ask(NODE, 30080)), "no endpoint anywhere");
+    assert!(is_refused(network.neighbour.fetch(NODE, 30080)), "no endpoint anywhere");
 }
 
 fn a_client_stays_with_its_endpoint(mode: Mode) {
-    let machine = Machine::new(3);
-    let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
-    let mut proxy = Proxy::new(&machine, mode);
+    let network = TestNetwork::new(3);
+    let [first, second, client] = &network.pods[..] else { panic!("three pods") };
+    let mut proxy = Proxy::new(&network, mode);
     serve_tcp(first, 8080, "first");
     serve_tcp(second, 8080, "second");
     let spec = ", sessionAffinity: ClientIP";
@@ -249,15 +249,15 @@ fn a_client_stays_with_its_endpoint(mode: Mode) {
     proxy.sync(&state(", sessionAffinity: ClientIP, externalIPs: [203.0.113.5]", "TCP", &[0, 1]));
     assert_eq!(responders(client, SERVICE, 80, 20), chosen);
     // When its endpoint is removed, the client gets another.
-    let (left, name) = if chosen == ["first"] { (1, "second") } else { (0, "first") };
-    proxy.sync(&state(spec, "TCP", &[left]));
+    let (remaining, name) = if chosen == ["first"] { (1, "second") } else { (0, "first") };
+    proxy.sync(&state(spec, "TCP", &[remaining]));
     assert_eq!(responders(client, SERVICE, 80, 5), [name]);
 }
 
 fn udp_follows_the_endpoints(mode: Mode) {
-    let machine = Machine::new(3);
-    let [first, second, client] = &machine.pods[..] else { panic!("three pods") };
-    let mut proxy = Proxy::new(&machine, mode);
+    let network = TestNetwork::new(3);
+    let [first, second, client] = &network.pods[..] else { panic!("three pods") };
+    let mut proxy = Proxy::new(&network, mode);
     serve_udp(first, 8080, "first");
     serve_udp(second, 8080, "second");
     let socket = udp(client, SERVICE, 80);
@@ -268,7 +268,7 @@ fn udp_follows_the_endpoints(mode: Mode) {
     };
     // Uses one socket throughout, as a DNS client does.
     proxy.sync(&state("", "UDP", &[]));
-    assert!(refused(response()));
+    assert!(is_refused(response()));
     proxy.sync(&state("", "UDP", &[0]));
     assert_eq!(response().unwrap(), "first");
     proxy.sync(&state("", "UDP", &[1]));
@@ -277,36 +277,36 @@ fn udp_follows_the_endpoints(mode: Mode) {
 
 fn a_load_balancer_serves_only_its_source_ranges(mode: Mode) {
     const BALANCER: Ipv4Addr = Ipv4Addr::new(10, 96, 200, 1);
-    let machine = Machine::new(2);
-    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    let network = TestNetwork::new(2);
+    let [server, client] = &network.pods[..] else { panic!("two pods") };
     serve_tcp(server, 8080, "server");
     let mut state = state(&format!(", type: LoadBalancer, loadBalancerSourceRanges: [{NEIGHBOUR}/32]"), "TCP", &[0]);
     let status = format!("{{loadBalancer: {{ingress: [{{ip: {BALANCER}}}]}}}}");
     state.services[0].status = Some(serde_saphyr::from_str(&status).unwrap());
-    Proxy::new(&machine, mode).sync(&state);
+    Proxy::new(&network, mode).sync(&state);
 
-    assert_eq!(responders(&machine.neighbour, BALANCER, 80, 3), ["server"]);
-    assert!(dropped(client, BALANCER, 80, GATEWAY));
+    assert_eq!(responders(&network.neighbour, BALANCER, 80, 3), ["server"]);
+    assert!(is_dropped(client, BALANCER, 80, GATEWAY));
     assert_eq!(responders(client, SERVICE, 80, 3), ["server"], "the cluster IP is not restricted");
 }
 
 /// Runs a command on the node and returns its output.
-fn run(machine: &Machine, command: String) -> String {
-    let output = machine.node.run(move || Command::new("sh").args(["-ec", &command]).output().unwrap());
+fn run(network: &TestNetwork, command: String) -> String {
+    let output = network.node.run(move || Command::new("sh").args(["-ec", &command]).output().unwrap());
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).unwrap()
 }
 
 #[test]
 fn switching_modes_removes_the_other_modes_rules() {
-    let machine = Machine::new(2);
-    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    let network = TestNetwork::new(2);
+    let [server, client] = &network.pods[..] else { panic!("two pods") };
     serve_tcp(server, 8080, "server");
-    run(&machine, "iptables -t nat -N OTHER; iptables -t nat -A OUTPUT -j OTHER".to_owned());
+    run(&network, "iptables -t nat -N OTHER; iptables -t nat -A OUTPUT -j OTHER".to_owned());
     for mode in [Mode::Nftables, Mode::Iptables, Mode::Iptables, Mode::Nftables] {
-        Proxy::new(&machine, mode).sync(&state("", "TCP", &[0]));
+        Proxy::new(&network, mode).sync(&state("", "TCP", &[0]));
         assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
-        let rules = run(&machine, "nft list tables; iptables-save".to_owned());
+        let rules = run(&network, "nft list tables; iptables-save".to_owned());
         assert_eq!(rules.contains("kube-proxy-test"), mode == Mode::Nftables, "{rules}");
         assert_eq!(rules.contains("TRI-"), mode == Mode::Iptables, "{rules}");
         assert!(rules.matches("-A PREROUTING").count() <= 1, "a restart must not repeat the jumps: {rules}");
@@ -316,31 +316,31 @@ fn switching_modes_removes_the_other_modes_rules() {
 
 #[test]
 fn flushed_iptables_chains_are_detected_and_restored() {
-    let machine = Machine::new(2);
-    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    let network = TestNetwork::new(2);
+    let [server, client] = &network.pods[..] else { panic!("two pods") };
     serve_tcp(server, 8080, "server");
-    let mut proxy = Proxy::new(&machine, Mode::Iptables);
-    let wanted = state("", "TCP", &[0]);
-    proxy.sync(&wanted);
+    let mut proxy = Proxy::new(&network, Mode::Iptables);
+    let desired = state("", "TCP", &[0]);
+    proxy.sync(&desired);
     for tampering in ["-F PREROUTING", "-F"] {
         assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
         assert!(proxy.verify(), "traffic is not drift");
-        run(&machine, format!("iptables -t nat {tampering}"));
+        run(&network, format!("iptables -t nat {tampering}"));
         assert!(!proxy.verify(), "{tampering}");
-        proxy.restart(&wanted);
+        proxy.restart(&desired);
     }
     assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
 }
 
 #[test]
 fn foreign_changes_are_detected_and_reverted() {
-    let machine = Machine::new(2);
-    let [server, client] = &machine.pods[..] else { panic!("two pods") };
-    let mut proxy = Proxy::new(&machine, Mode::Nftables);
+    let network = TestNetwork::new(2);
+    let [server, client] = &network.pods[..] else { panic!("two pods") };
+    let mut proxy = Proxy::new(&network, Mode::Nftables);
     serve_tcp(server, 8080, "server");
-    let wanted = state("", "TCP", &[0]);
-    proxy.sync(&wanted);
-    assert!(!proxy.node.hears_of_rules().unwrap());
+    let desired = state("", "TCP", &[0]);
+    proxy.sync(&desired);
+    assert!(!proxy.node.has_nft_monitor().unwrap());
 
     for tampering in [
         "delete element ip kube-proxy-test service-ips { 10.96.0.5 . tcp . 80 }",
@@ -350,14 +350,14 @@ fn foreign_changes_are_detected_and_reverted() {
         let node = Arc::clone(&proxy.node);
         let seen = proxy.node.block_on(move || async move {
             let mut monitor = Monitor::start("kube-proxy-test").unwrap();
-            poll::holds("the monitor listens", || node.hears_of_rules().unwrap()).await.unwrap();
+            poll::holds("the monitor is subscribed", || node.has_nft_monitor().unwrap()).await.unwrap();
             nft::transaction(&format!("{tampering}\n")).await.unwrap();
             tokio::time::timeout(PATIENCE, monitor.next()).await.unwrap()
         });
-        assert_eq!(seen, Seen::Transaction);
+        assert_eq!(seen, MonitorEvent::Transaction);
         assert!(!proxy.verify(), "{tampering}");
-        assert!(unserved(client));
-        proxy.restart(&wanted);
+        assert!(is_unreachable(client));
+        proxy.restart(&desired);
         assert_eq!(responders(client, SERVICE, 80, 3), ["server"]);
     }
     assert!(proxy.verify() && proxy.verify(), "nothing changed since");
@@ -365,8 +365,8 @@ fn foreign_changes_are_detected_and_reverted() {
 
 #[test]
 fn drift_after_an_incremental_change_is_detected() {
-    let machine = Machine::new(0);
-    let mut proxy = Proxy::new(&machine, Mode::Nftables);
+    let network = TestNetwork::new(0);
+    let mut proxy = Proxy::new(&network, Mode::Nftables);
     let policies = ", externalIPs: [203.0.113.5, 203.0.113.6], externalTrafficPolicy: Local";
     for spec in ["", ", sessionAffinity: ClientIP", policies] {
         for protocol in ["TCP", "UDP", "SCTP"] {
@@ -375,26 +375,26 @@ fn drift_after_an_incremental_change_is_detected() {
         }
     }
     proxy.sync(&state("", "TCP", &[0]));
-    run(&machine, "nft flush map ip kube-proxy-test tcp-endpoints".to_owned());
+    run(&network, "nft flush map ip kube-proxy-test tcp-endpoints".to_owned());
     assert!(!proxy.verify());
 }
 
 #[tokio::test]
 async fn the_rules_converge_after_a_panic() {
-    let machine = Machine::new(2);
-    let [server, client] = &machine.pods[..] else { panic!("two pods") };
+    let network = TestNetwork::new(2);
+    let [server, client] = &network.pods[..] else { panic!("two pods") };
     serve_tcp(server, 8080, "server");
-    let (namespace, world) = (machine.node.path(), world(&state("", "TCP", &[0])));
+    let (namespace, stores) = (network.node.path(), stores(&state("", "TCP", &[0])));
     let actor = SyncActor::spawn(move || {
         netns::enter(&namespace);
-        Syncer::new(options("kube-proxy-test"), world.clone(), Duration::from_secs(600), Progress::default())
+        Syncer::new(options("kube-proxy-test"), stores.clone(), Duration::from_secs(600), Progress::default())
     });
-    let sync = async || actor.send(SyncRules { wakes: Wakes::default(), rewrite: false }).await.unwrap().unwrap();
+    let sync = async || actor.send(SyncRules { wakes: Triggers::default(), rewrite: false }).await.unwrap().unwrap();
     assert_eq!((sync().await, sync().await), (1, 0));
 
     // The panic may have left the kernel in any state, so the new actor writes all rules.
     actor.inject_panic().await;
-    assert!(machine.node.run(|| Command::new("nft").args(["flush", "ruleset"]).status().unwrap()).success());
+    assert!(network.node.run(|| Command::new("nft").args(["flush", "ruleset"]).status().unwrap()).success());
     assert_eq!((sync().await, sync().await), (1, 0));
     assert_eq!(responders(client, SERVICE, 80, 1), ["server"]);
 }

@@ -48,7 +48,7 @@ impl Api {
                 events.retain(|event| since.is_none_or(|since| event.origin.time >= since));
             }
         }
-        let changes = tokio::task::spawn_blocking(|| rows.into_iter().rev().map(change).collect());
+        let changes = tokio::task::spawn_blocking(|| rows.into_iter().rev().map(to_change).collect());
         history.changes = changes.await.map_err(Status::internal)?;
         Ok(history)
     }
@@ -79,7 +79,8 @@ impl Api {
             Err(status) if status.code == 403 => return Ok(None),
             result => result?,
         }
-        let Some(kind) = rows.iter().flat_map(|row| [&row.object, &row.previous]).find_map(|json| kind(json)) else {
+        let Some(kind) = rows.iter().flat_map(|row| [&row.object, &row.previous]).find_map(|json| parse_kind(json))
+        else {
             return Ok(Some(Vec::new()));
         };
         let target =
@@ -88,7 +89,7 @@ impl Api {
     }
 }
 
-fn change(row: ChangeRow) -> Change {
+fn to_change(row: ChangeRow) -> Change {
     let (fields, diff) = match (row.action, parse(&row.previous), parse(&row.object)) {
         // Retention has deleted the previous version.
         (_, _, None) | (Action::Updated, None, _) => Default::default(),
@@ -108,7 +109,7 @@ fn parse(json: &str) -> Option<Value> {
     deep::from_slice(json.as_bytes()).ok()
 }
 
-fn kind(json: &str) -> Option<String> {
+fn parse_kind(json: &str) -> Option<String> {
     #[derive(Deserialize)]
     struct Typed {
         kind: String,

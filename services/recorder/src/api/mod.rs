@@ -13,8 +13,8 @@ use trireme_client::Client;
 use trireme_machinery::status::Status;
 use trireme_service::access::Caller;
 use trireme_service::actor::Address;
-use trireme_service::pages;
-use trireme_service::tls::Authorities;
+use trireme_service::endpoints;
+use trireme_service::tls::CaBundle;
 
 use self::request::Route;
 use crate::audit;
@@ -33,7 +33,7 @@ pub(crate) static API_GROUP: ApiGroup =
 pub(crate) struct Api {
     pub(crate) client: Client,
     pub(crate) front_proxy: FrontProxy,
-    pub(crate) client_ca: Option<Authorities>,
+    pub(crate) client_ca: Option<CaBundle>,
     pub(crate) jaeger_url: Option<String>,
     pub(crate) db: Db,
     pub(crate) follower: Address<Follower>,
@@ -112,7 +112,7 @@ impl Api {
         let groups = peer.organizations.into_iter().chain(["system:authenticated".to_owned()]).collect();
         let caller = Caller { name: peer.common_name, groups, ..Caller::default() };
         authorize(&self.client, &caller, &Access::Path("/metrics")).await?;
-        Ok(pages::metrics().into())
+        Ok(endpoints::metrics().into())
     }
 }
 
@@ -120,7 +120,7 @@ fn respond(kind: &'static str, content: impl Serialize) -> Result<Response, Stat
     Response::json(&Typed { kind, api_version: format!("{GROUP}/{VERSION}"), content })
 }
 
-/// Nothing can be listed or deleted, so backup tools, garbage collection and namespace deletion pass the group by.
+/// Nothing can be listed or deleted, so backup tools, garbage collection and namespace deletion skip the group.
 fn resources() -> Value {
     json!([
         {"name": AUDIT_LOGS, "singularName": "auditlog", "namespaced": true, "kind": "AuditLog", "verbs": ["get"]},

@@ -51,7 +51,9 @@ impl Route {
             rest => (None, rest),
         };
         match *rest {
-            [HISTORIES, name] => history(request, namespace.unwrap_or_default(), &decode(name)).map(Self::History),
+            [HISTORIES, name] => {
+                history_query(request, namespace.unwrap_or_default(), &decode(name)).map(Self::History)
+            }
             [AUDIT_LOGS, AUDIT_LOG] => audit_filter(request, namespace).map(Self::AuditLog),
             [HISTORIES | AUDIT_LOGS] => Err(method_not_allowed()),
             _ => Err(Status::unknown_resource()),
@@ -59,17 +61,17 @@ impl Route {
     }
 }
 
-fn history(request: &Parts, namespace: String, name: &str) -> Result<HistoryQuery, Status> {
+fn history_query(request: &Parts, namespace: String, name: &str) -> Result<HistoryQuery, Status> {
     let parts = name.split_once(':').filter(|(resource, name)| !resource.is_empty() && !name.is_empty());
     let (resource, name) = parts.ok_or_else(|| {
         Status::bad_request(format!("invalid name {name:?}: expected RESOURCE:NAME, as in deployments.apps:web"))
     })?;
-    let filter = match parsed::<Timestamp>(request, "at")? {
+    let filter = match parse_param::<Timestamp>(request, "at")? {
         Some(at) => ChangeFilter { limit: 1, until: Some(at), ..ChangeFilter::default() },
         None => ChangeFilter {
             limit: limit(request, MAX_CHANGES)?,
-            before_seq: parsed(request, "continue")?,
-            skip_status: parsed(request, "skipStatus")?.unwrap_or(false),
+            before_seq: parse_param(request, "continue")?,
+            skip_status: parse_param(request, "skipStatus")?.unwrap_or(false),
             until: None,
         },
     };
@@ -78,26 +80,26 @@ fn history(request: &Parts, namespace: String, name: &str) -> Result<HistoryQuer
 
 fn audit_filter(request: &Parts, namespace: Option<String>) -> Result<AuditFilter, Status> {
     Ok(AuditFilter {
-        user: parsed(request, "user")?,
-        verb: parsed(request, "verb")?,
-        resource: parsed(request, "resource")?,
+        user: parse_param(request, "user")?,
+        verb: parse_param(request, "verb")?,
+        resource: parse_param(request, "resource")?,
         namespace,
-        name: parsed(request, "name")?,
-        since: parsed(request, "since")?,
-        until: parsed(request, "until")?,
+        name: parse_param(request, "name")?,
+        since: parse_param(request, "since")?,
+        until: parse_param(request, "until")?,
         limit: limit(request, MAX_AUDIT_RECORDS)?,
     })
 }
 
-/// As in Kubernetes, 0 sets no limit of the client's own.
+/// As in Kubernetes, 0 means that the client sets no limit.
 fn limit(request: &Parts, max: usize) -> Result<usize, Status> {
-    Ok(match parsed(request, "limit")?.unwrap_or(DEFAULT_LIMIT) {
+    Ok(match parse_param(request, "limit")?.unwrap_or(DEFAULT_LIMIT) {
         0 => max,
         limit => limit.min(max),
     })
 }
 
-fn parsed<T: FromStr<Err: Display>>(request: &Parts, name: &str) -> Result<Option<T>, Status> {
+fn parse_param<T: FromStr<Err: Display>>(request: &Parts, name: &str) -> Result<Option<T>, Status> {
     let Some(text) = parameter(request, name).filter(|text| !text.is_empty()) else { return Ok(None) };
     text.parse().map(Some).map_err(|error| Status::bad_request(format!("invalid {name} {text:?}: {error}")))
 }

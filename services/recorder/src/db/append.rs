@@ -5,7 +5,7 @@ use sqlx::AnyConnection;
 use trireme_machinery::gvk;
 
 use super::sql::{self, Param, key};
-use super::{Cursor, Db, EVENTS, Position, Table, bounded, timestamp};
+use super::{Cursor, Db, EVENTS, Position, Table, timestamp, with_timeout};
 use crate::error::Error;
 use crate::feed::Entry;
 use crate::model::{Action, AuditRecord, Gap};
@@ -17,16 +17,16 @@ const EVENT_COLUMNS: &str = "recorder_events (seq, time_us, revision, username, 
 const AUDIT_COLUMNS: &str = "recorder_audit (time_us, audit_id, revision, username, impersonator, trace_id, \
     verb, resource, subresource, namespace, name, path, dry_run, code, source_ip, user_agent, size)";
 
-/// API servers give up on a batch of audit events after about 40 s of retries. Recorders commit at least every 10 s, so a
-/// longer silence than this, in microseconds, may have lost some.
-const AUDIT_RETRY_WINDOW: i64 = 30_000_000;
+/// API servers give up on a batch of audit events after about 40 s of retries. Recorders commit at least every 10 s, so
+/// a longer silence than this, in microseconds, may have lost some.
+const AUDIT_RETRY_WINDOW_MICROS: i64 = 30_000_000;
 const MAX_MESSAGE_BYTES: usize = 4096;
 
-/// What is committed together.
+/// Entries that are committed in one transaction.
 #[derive(Debug)]
 pub(crate) struct Batch {
     pub(crate) entries: Vec<Entry>,
-    /// The position after these entries; None leaves it as it is.
+    /// The position after these entries; None leaves it unchanged.
     pub(crate) position: Option<Position>,
     pub(crate) gap: Option<Gap>,
 }
@@ -76,7 +76,7 @@ impl Db {
         }
         let gaps = [(Table::Changes, batch.gap), (Table::Audit, audit_gap(from, now))];
         let gaps: Vec<_> = gaps.into_iter().filter_map(|(table, gap)| Some((table, gap?))).collect();
-        bounded(async {
+        with_timeout(async {
             let mut transaction = self.0.pool().begin().await?;
             move_cursor(&mut transaction, from, &to).await?;
             let changes = self.insert(&mut transaction, Table::Changes, changes).await?;
@@ -95,7 +95,7 @@ impl Db {
 
     /// Commits audit records. A batch that an API server sends again adds nothing.
     pub(crate) async fn append_audit(&self, records: Vec<AuditRecord>) -> Result<(), Error> {
-        bounded(async {
+        with_timeout(async {
             let mut transaction = self.0.pool().begin().await?;
             let rows =
                 self.insert(&mut transaction, Table::Audit, records.into_iter().map(audit_row).collect()).await?;
@@ -149,7 +149,7 @@ async fn insert_gap(connection: &mut AnyConnection, table: Table, gap: &Gap) -> 
 
 fn audit_gap(cursor: &Cursor, now: i64) -> Option<Gap> {
     let last = cursor.committed_micros;
-    (last > 0 && now - last > AUDIT_RETRY_WINDOW).then(|| Gap {
+    (last > 0 && now - last > AUDIT_RETRY_WINDOW_MICROS).then(|| Gap {
         from: Some(timestamp(last)),
         to: timestamp(now),
         reason: "the recorder, its database or the API server was unavailable".to_owned(),
@@ -176,11 +176,11 @@ fn change_row(seq: i64, mut entry: Entry, now: i64) -> Vec<Param> {
 fn event_row(seq: i64, mut entry: Entry, now: i64) -> Option<Vec<Param>> {
     let mut event: Event = serde_json::from_str(entry.object.as_ref()?.get()).ok()?;
     event.message.truncate(event.message.floor_char_boundary(MAX_MESSAGE_BYTES));
-    let about = event.involved_object;
-    let group = gvk::split_api_version(&about.api_version).0.to_owned();
+    let involved = event.involved_object;
+    let group = gvk::split_api_version(&involved.api_version).0.to_owned();
     let mut row = common_columns(seq, &mut entry, now);
     row.extend([key(&entry.namespace), key(&entry.name)].map(Param::from));
-    row.extend([group, key(&about.kind), key(&about.name), about.uid].map(Param::from));
+    row.extend([group, key(&involved.kind), key(&involved.name), involved.uid].map(Param::from));
     row.extend([event.r#type, event.reason, event.message].map(Param::from));
     row.push(event.series.map_or(event.count, |series| series.count).max(1).into());
     Some(row)

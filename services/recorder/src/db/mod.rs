@@ -52,7 +52,7 @@ pub(crate) struct Position {
     pub(crate) time_micros: i64,
 }
 
-/// How far the database has followed the feed.
+/// How far the database has consumed the feed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub(crate) position: Position,
@@ -62,7 +62,7 @@ pub(crate) struct Cursor {
     pub(crate) committed_micros: i64,
 }
 
-/// What identifies the objects of one name.
+/// Identifies all objects that have had a given name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
     pub(crate) resource: String,
@@ -114,7 +114,7 @@ pub(crate) fn timestamp(micros: i64) -> Timestamp {
     Timestamp::from_microsecond(micros).unwrap_or_default()
 }
 
-async fn bounded<T>(operation: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+async fn with_timeout<T>(operation: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let timed_out = |_| Error::Database(sqlx::Error::Io(std::io::ErrorKind::TimedOut.into()));
     tokio::time::timeout(TIMEOUT, operation).await.map_err(timed_out)?
 }

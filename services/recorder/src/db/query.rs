@@ -10,12 +10,12 @@ use trireme_telemetry::TraceParent;
 
 use super::append::action_name;
 use super::sql::{Statement, key};
-use super::{Cursor, Db, Key, Position, Table, Version, bounded, timestamp};
+use super::{Cursor, Db, Key, Position, Table, Version, timestamp, with_timeout};
 use crate::error::Error;
 use crate::model::{Action, AuditRecord, Event, Gap, Origin};
 
 /// A page of changes ends once its objects exceed this size.
-const PAGE_BYTES: usize = 8 << 20;
+const MAX_PAGE_BYTES: usize = 8 << 20;
 /// How many of the latest versions of an object's Events are read.
 const MAX_EVENT_ROWS: i64 = 500;
 const MAX_GAPS: i64 = 100;
@@ -69,7 +69,7 @@ pub(crate) struct AuditFilter {
 impl Db {
     pub(crate) async fn cursor(&self) -> Result<Cursor, Error> {
         let query = sqlx::query_as("SELECT store, revision, time_us, next_seq, committed_us FROM recorder_cursor");
-        let row = bounded(async { Ok(query.fetch_one(self.0.pool()).await?) }).await?;
+        let row = with_timeout(async { Ok(query.fetch_one(self.0.pool()).await?) }).await?;
         let (store, revision, time_micros, next_seq, committed_micros) = row;
         Ok(Cursor { position: Position { store, revision, time_micros }, next_seq, committed_micros })
     }
@@ -80,7 +80,7 @@ impl Db {
             "SELECT resource, namespace, name, revision, uid FROM recorder_changes WHERE action <> 'Deleted' \
              AND seq IN (SELECT MAX(seq) FROM recorder_changes GROUP BY resource, namespace, name)",
         );
-        let rows: Vec<_> = bounded(async { Ok(query.fetch_all(self.0.pool()).await?) }).await?;
+        let rows: Vec<_> = with_timeout(async { Ok(query.fetch_all(self.0.pool()).await?) }).await?;
         let entry =
             |(resource, namespace, name, revision, uid)| (Key { resource, namespace, name }, Version { revision, uid });
         Ok(rows.into_iter().map(entry).collect())
@@ -91,7 +91,7 @@ impl Db {
         &self,
         object: &Key,
         filter: ChangeFilter,
-        jaeger: Option<&str>,
+        jaeger_url: Option<&str>,
     ) -> Result<(Vec<ChangeRow>, bool), Error> {
         let mut statement = Statement::new(
             "SELECT c.*, COALESCE((SELECT p.object FROM recorder_changes p \
@@ -103,17 +103,17 @@ impl Db {
             .push("WHERE c.resource = ?", object.resource.as_str())
             .push("AND c.namespace = ?", object.namespace.as_str())
             .push("AND c.name = ?", object.name.as_str())
-            .push_some("AND c.seq < ?", filter.before_seq)
-            .push_some("AND c.time_us <= ?", filter.until.map(Timestamp::as_microsecond))
-            .push_some("AND c.status_only = ?", filter.skip_status.then_some(false))
+            .push_opt("AND c.seq < ?", filter.before_seq)
+            .push_opt("AND c.time_us <= ?", filter.until.map(Timestamp::as_microsecond))
+            .push_opt("AND c.status_only = ?", filter.skip_status.then_some(false))
             .push("ORDER BY c.seq DESC LIMIT ?", filter.limit as i64 + 1);
         let mut rows = statement.query().fetch(self.0.pool());
         let (mut changes, mut bytes) = (Vec::new(), 0);
         while let Some(row) = rows.try_next().await? {
-            if changes.len() == filter.limit || bytes > PAGE_BYTES {
+            if changes.len() == filter.limit || bytes > MAX_PAGE_BYTES {
                 return Ok((changes, true));
             }
-            let change = change(&row, jaeger)?;
+            let change = change_from_row(&row, jaeger_url)?;
             bytes += change.object.len() + change.previous.len();
             changes.push(change);
         }
@@ -121,7 +121,7 @@ impl Db {
     }
 
     /// The latest version of each Event about an object, oldest first.
-    pub(crate) async fn events(&self, target: &EventTarget<'_>, jaeger: Option<&str>) -> Result<Vec<Event>, Error> {
+    pub(crate) async fn events(&self, target: &EventTarget<'_>, jaeger_url: Option<&str>) -> Result<Vec<Event>, Error> {
         let mut statement = Statement::new("SELECT * FROM recorder_events");
         statement
             .push("WHERE namespace = ?", key(target.namespace))
@@ -130,7 +130,7 @@ impl Db {
             .push("AND object_group IN ('', ?)", target.group)
             .push("ORDER BY revision DESC LIMIT ?", MAX_EVENT_ROWS);
         let rows = statement.fetch_all(self.0.pool()).await?;
-        let mut events = rows.iter().map(|row| event(row, jaeger)).collect::<sqlx::Result<Vec<_>>>()?;
+        let mut events = rows.iter().map(|row| event_from_row(row, jaeger_url)).collect::<sqlx::Result<Vec<_>>>()?;
         let mut names = HashSet::new();
         events.retain(|event| names.insert(event.name.clone()));
         events.sort_by_key(|event| event.origin.time);
@@ -141,22 +141,22 @@ impl Db {
     pub(crate) async fn audit(
         &self,
         filter: &AuditFilter,
-        jaeger: Option<&str>,
+        jaeger_url: Option<&str>,
     ) -> Result<(Vec<AuditRecord>, bool), Error> {
         let text = |text: &Option<String>| text.as_deref().map(key);
         let mut statement = Statement::new("SELECT * FROM recorder_audit");
         statement
             .push("WHERE time_us >= ?", filter.since.map_or(0, Timestamp::as_microsecond))
-            .push_some("AND time_us <= ?", filter.until.map(Timestamp::as_microsecond))
-            .push_some("AND ? IN (username, impersonator)", text(&filter.user))
-            .push_some("AND verb = ?", text(&filter.verb))
-            .push_some("AND resource = ?", text(&filter.resource))
-            .push_some("AND namespace = ?", text(&filter.namespace))
-            .push_some("AND name = ?", text(&filter.name))
+            .push_opt("AND time_us <= ?", filter.until.map(Timestamp::as_microsecond))
+            .push_opt("AND ? IN (username, impersonator)", text(&filter.user))
+            .push_opt("AND verb = ?", text(&filter.verb))
+            .push_opt("AND resource = ?", text(&filter.resource))
+            .push_opt("AND namespace = ?", text(&filter.namespace))
+            .push_opt("AND name = ?", text(&filter.name))
             .push("ORDER BY time_us DESC LIMIT ?", filter.limit as i64 + 1);
         // Only the time is indexed, to keep inserts cheap, so a rare filter reads the whole period.
-        let rows = bounded(async { Ok(statement.fetch_all(self.0.pool()).await?) }).await?;
-        let records = rows.iter().take(filter.limit).rev().map(|row| audit_record(row, jaeger));
+        let rows = with_timeout(async { Ok(statement.fetch_all(self.0.pool()).await?) }).await?;
+        let records = rows.iter().take(filter.limit).rev().map(|row| audit_record_from_row(row, jaeger_url));
         Ok((records.collect::<sqlx::Result<_>>()?, rows.len() > filter.limit))
     }
 
@@ -170,12 +170,12 @@ impl Db {
         let mut statement = Statement::new("SELECT from_us, to_us, reason FROM recorder_gaps");
         statement
             .push("WHERE records = ?", table.name())
-            .push_some("AND to_us >= ?", since.map(Timestamp::as_microsecond))
-            .push_some("AND from_us <= ?", until.map(Timestamp::as_microsecond))
+            .push_opt("AND to_us >= ?", since.map(Timestamp::as_microsecond))
+            .push_opt("AND from_us <= ?", until.map(Timestamp::as_microsecond))
             .push("ORDER BY to_us DESC LIMIT ?", MAX_GAPS);
         let rows = statement.fetch_all(self.0.pool()).await?;
         let gap = |row: &AnyRow| {
-            let (from, to) = (known_time(row.try_get("from_us")?), timestamp(row.try_get("to_us")?));
+            let (from, to) = (optional_time(row.try_get("from_us")?), timestamp(row.try_get("to_us")?));
             Ok(Gap { from, to, reason: row.try_get("reason")? })
         };
         rows.iter().rev().map(gap).collect()
@@ -184,16 +184,17 @@ impl Db {
     /// The time of the latest record that retention has reached.
     pub(crate) async fn pruned_until(&self, table: Table) -> Result<Option<Timestamp>, Error> {
         let query = sqlx::query_scalar("SELECT pruned_us FROM recorder_usage WHERE records = $1");
-        Ok(known_time(query.bind(table.name()).fetch_one(self.0.pool()).await?))
+        Ok(optional_time(query.bind(table.name()).fetch_one(self.0.pool()).await?))
     }
 }
 
-fn known_time(micros: i64) -> Option<Timestamp> {
+fn optional_time(micros: i64) -> Option<Timestamp> {
     (micros > 0).then(|| timestamp(micros))
 }
 
-fn origin(row: &AnyRow, trace_id: String, jaeger: Option<&str>) -> sqlx::Result<Origin> {
-    let trace_url = jaeger.filter(|_| !trace_id.is_empty()).map(|jaeger| format!("{jaeger}/trace/{trace_id}"));
+fn origin(row: &AnyRow, trace_id: String, jaeger_url: Option<&str>) -> sqlx::Result<Origin> {
+    let trace_url =
+        jaeger_url.filter(|_| !trace_id.is_empty()).map(|jaeger_url| format!("{jaeger_url}/trace/{trace_id}"));
     Ok(Origin {
         time: timestamp(row.try_get("time_us")?),
         user: row.try_get("username")?,
@@ -204,33 +205,33 @@ fn origin(row: &AnyRow, trace_id: String, jaeger: Option<&str>) -> sqlx::Result<
 }
 
 /// Jaeger has only the sampled traces.
-fn origin_of_write(row: &AnyRow, jaeger: Option<&str>) -> sqlx::Result<Origin> {
+fn origin_of_write(row: &AnyRow, jaeger_url: Option<&str>) -> sqlx::Result<Origin> {
     let span = TraceParent::parse(&row.try_get::<String, _>("traceparent")?);
     let trace_id = span.map(|span| span.trace_id().to_string()).unwrap_or_default();
-    origin(row, trace_id, jaeger.filter(|_| span.is_some_and(|span| span.sampled())))
+    origin(row, trace_id, jaeger_url.filter(|_| span.is_some_and(|span| span.sampled())))
 }
 
-fn change(row: &AnyRow, jaeger: Option<&str>) -> sqlx::Result<ChangeRow> {
+fn change_from_row(row: &AnyRow, jaeger_url: Option<&str>) -> sqlx::Result<ChangeRow> {
     let name: String = row.try_get("action")?;
     let action =
-        [Action::Created, Action::Updated, Action::Deleted].into_iter().find(|known| action_name(*known) == name);
+        [Action::Created, Action::Updated, Action::Deleted].into_iter().find(|action| action_name(*action) == name);
     Ok(ChangeRow {
         seq: row.try_get("seq")?,
         action: action.unwrap_or(Action::Observed),
         revision: row.try_get("revision")?,
         uid: row.try_get("uid")?,
-        origin: origin_of_write(row, jaeger)?,
+        origin: origin_of_write(row, jaeger_url)?,
         status_only: row.try_get::<i64, _>("status_only")? != 0,
         object: row.try_get("object")?,
         previous: row.try_get("previous")?,
     })
 }
 
-fn event(row: &AnyRow, jaeger: Option<&str>) -> sqlx::Result<Event> {
+fn event_from_row(row: &AnyRow, jaeger_url: Option<&str>) -> sqlx::Result<Event> {
     Ok(Event {
         name: row.try_get("name")?,
         revision: row.try_get("revision")?,
-        origin: origin_of_write(row, jaeger)?,
+        origin: origin_of_write(row, jaeger_url)?,
         r#type: row.try_get("type")?,
         reason: row.try_get("reason")?,
         message: row.try_get("message")?,
@@ -238,10 +239,10 @@ fn event(row: &AnyRow, jaeger: Option<&str>) -> sqlx::Result<Event> {
     })
 }
 
-fn audit_record(row: &AnyRow, jaeger: Option<&str>) -> sqlx::Result<AuditRecord> {
+fn audit_record_from_row(row: &AnyRow, jaeger_url: Option<&str>) -> sqlx::Result<AuditRecord> {
     Ok(AuditRecord {
         audit_id: row.try_get("audit_id")?,
-        origin: origin(row, row.try_get("trace_id")?, jaeger)?,
+        origin: origin(row, row.try_get("trace_id")?, jaeger_url)?,
         verb: row.try_get("verb")?,
         resource: row.try_get("resource")?,
         subresource: row.try_get("subresource")?,

@@ -1,18 +1,18 @@
 //! Deletes the oldest records, by age and by size.
 //!
-//! Each table has its own share of the size, so a flood of requests cannot evict the history of objects. Of the changes
-//! that retention passes, the latest one of each existing object stays: later diffs and `--at` start from it.
+//! Each table has its own share of the size, so a flood of requests cannot evict the history of objects. Pruning always
+//! preserves the latest change of each existing object: later diffs and `--at` start from it.
 
 use std::time::Duration;
 
-use super::{Db, Table, bounded};
+use super::{Db, Table, with_timeout};
 use crate::error::Error;
 
-/// Rows that one transaction passes.
-const STEP_ROWS: i64 = 2000;
+/// The number of rows that one transaction processes.
+const ROWS_PER_STEP: i64 = 2000;
 
-/// Every version before an object's latest one in the range of `seq`. The inner LIMIT is never reached; it stops the planner
-/// from scanning the whole index to avoid a sort.
+/// Every version before an object's latest one in the range of `seq`. The inner LIMIT is never reached; it stops the
+/// planner from scanning the whole index to avoid a sort.
 const DELETE_SUPERSEDED: &str = "DELETE FROM recorder_changes WHERE seq IN (\
     SELECT earlier.seq FROM (\
         SELECT resource, namespace, name, MAX(seq) AS seq FROM (\
@@ -38,7 +38,7 @@ struct Policy {
     share: i64,
     /// Selects the key, time and size of the oldest rows after a key.
     oldest: &'static str,
-    /// Delete in a range of keys, and return the sizes.
+    /// Statements that delete a range of keys and return the deleted rows' sizes.
     deletes: &'static [&'static str],
 }
 
@@ -65,10 +65,10 @@ impl Table {
 }
 
 impl Db {
-    /// Takes one step in each table. Returns whether there may be more to delete.
+    /// Prunes one batch from each table. Returns whether there may be more to delete.
     pub(crate) async fn prune(&self, retention: Retention, now: i64) -> Result<bool, Error> {
         let expiry = now.saturating_sub(i64::try_from(retention.age.as_micros()).unwrap_or(i64::MAX));
-        bounded(async {
+        with_timeout(async {
             let mut more = false;
             for table in Table::ALL {
                 more |= self.prune_table(table, retention.bytes, expiry).await?;
@@ -84,7 +84,7 @@ impl Db {
         let usage = sqlx::query_as("SELECT size, pruned_key, pruned_us FROM recorder_usage WHERE records = $1");
         let (size, pruned_key, mut until): (i64, i64, i64) = usage.bind(table.name()).fetch_one(pool).await?;
         metrics::gauge!("recorder_stored_bytes", "table" => table.name()).set(size as f64);
-        // Audit records can arrive late, with a key that has been passed.
+        // Audit records can arrive late, with a key in the range that is already pruned.
         let from = if table == Table::Audit { i64::MIN } else { pruned_key };
 
         let mut excess = size - total_bytes / 100 * policy.share;
@@ -94,7 +94,7 @@ impl Db {
             return Ok(false);
         }
         let mut to = from;
-        for (key, time, size) in oldest(STEP_ROWS).await? {
+        for (key, time, size) in oldest(ROWS_PER_STEP).await? {
             if excess <= 0 && time >= expiry {
                 break;
             }

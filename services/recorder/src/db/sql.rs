@@ -10,7 +10,7 @@ use trireme_database::Dialect;
 
 /// Rows per INSERT. With few sizes, the prepared statements stay cached.
 const BATCH_SIZES: [usize; 4] = [64, 16, 4, 1];
-/// An estimate of what a row takes besides its text: numbers, headers and index entries.
+/// The estimated size of a row without its text: numbers, headers and index entries.
 const ROW_OVERHEAD: usize = 150;
 /// An entry of a PostgreSQL index is limited to about 2,700 bytes, and the widest index has four text columns.
 const MAX_KEY_BYTES: usize = 600;
@@ -77,7 +77,7 @@ impl Statement {
     }
 
     /// Appends the clause if there is a value.
-    pub(super) fn push_some(&mut self, clause: &'static str, value: Option<impl Into<Param>>) -> &mut Self {
+    pub(super) fn push_opt(&mut self, clause: &'static str, value: Option<impl Into<Param>>) -> &mut Self {
         match value {
             Some(value) => self.push(clause, value),
             None => self,
@@ -96,15 +96,15 @@ impl Statement {
     }
 }
 
-/// What an insert added.
+/// The number and total size of inserted rows.
 #[derive(Debug, Default)]
 pub(super) struct Inserted {
     pub(super) rows: u64,
     pub(super) size: i64,
 }
 
-/// Inserts rows, skipping those that conflict. `target` is the table with its columns, of which the last is `size`: that
-/// one is computed here.
+/// Inserts rows, skipping those that conflict. `target` is the table with its columns, of which the last is `size`:
+/// that one is computed here.
 pub(super) async fn insert(
     connection: &mut AnyConnection,
     dialect: Dialect,
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn postgres_placeholders_count_through_all_rows() {
+    fn postgres_placeholders_are_numbered_across_rows() {
         assert_eq!(placeholders(Dialect::Postgres, 2, 2), "($1,$2),($3,$4)");
     }
 }

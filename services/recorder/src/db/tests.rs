@@ -39,7 +39,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    async fn with(entries: Vec<Entry>) -> Self {
+    async fn new(entries: Vec<Entry>) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let location = Location::sqlite(&directory.path().join("history.db")).unwrap();
         let db = Db::new(Database::at(location, "recorder").unwrap());
@@ -58,7 +58,7 @@ impl Fixture {
         while self.db.prune(Retention { age: Duration::from_secs(seconds), bytes }, now * SECOND).await.unwrap() {}
     }
 
-    async fn number(&self, query: &'static str) -> i64 {
+    async fn scalar(&self, query: &'static str) -> i64 {
         sqlx::query_scalar(query).fetch_one(self.db.0.pool()).await.unwrap()
     }
 }
@@ -68,7 +68,7 @@ fn batch(entries: Vec<Entry>) -> Batch {
     Batch { entries, position: Some(Position { store: "s".to_owned(), revision, time_micros: 0 }), gap: None }
 }
 
-fn all() -> ChangeFilter {
+fn all_changes() -> ChangeFilter {
     ChangeFilter { limit: 10_000, ..ChangeFilter::default() }
 }
 
@@ -79,19 +79,19 @@ fn request(id: &str, second: i64, user: &str, verb: &str) -> AuditRecord {
 
 #[tokio::test]
 async fn a_batch_from_a_stale_cursor_adds_nothing() {
-    let fixture = Fixture::with(Vec::new()).await;
+    let fixture = Fixture::new(Vec::new()).await;
     let (db, changes) =
         (&fixture.db, || batch((1..=85).map(|revision| entry(Action::Updated, "a", revision)).collect()));
     let cursor = db.cursor().await.unwrap();
     let moved = db.append(&cursor, changes(), SECOND).await.unwrap();
     assert!(matches!(db.append(&cursor, changes(), SECOND).await, Err(Error::CursorMoved)));
     assert_eq!(db.cursor().await.unwrap(), moved);
-    assert_eq!(fixture.revisions("a", all()).await, (1..=85).rev().collect::<Vec<_>>());
+    assert_eq!(fixture.revisions("a", all_changes()).await, (1..=85).rev().collect::<Vec<_>>());
 }
 
 #[tokio::test]
-async fn the_writer_continues_at_its_cursor_after_a_panic() {
-    let fixture = Fixture::with(Vec::new()).await;
+async fn the_writer_resumes_at_its_cursor_after_a_panic() {
+    let fixture = Fixture::new(Vec::new()).await;
     let writer =
         Writer::start(fixture.db.clone(), Retention { age: Duration::from_hours(100 * 365 * 24), bytes: 1 << 30 });
     let append = async |cursor, revision| {
@@ -104,7 +104,7 @@ async fn the_writer_continues_at_its_cursor_after_a_panic() {
     // A batch whose response was lost in the panic is not recorded twice.
     assert!(matches!(append(start, 1).await, Err(Error::CursorMoved)));
     append(fixture.db.cursor().await.unwrap(), 2).await.unwrap();
-    assert_eq!(fixture.revisions("a", all()).await, [2, 1]);
+    assert_eq!(fixture.revisions("a", all_changes()).await, [2, 1]);
 }
 
 #[tokio::test]
@@ -112,10 +112,14 @@ async fn changes_are_selected_by_time_page_and_status() {
     let status = Entry { status_only: true, ..entry(Action::Updated, "a", 3) };
     let entries =
         [entry(Action::Created, "a", 1), entry(Action::Created, "b", 2), status, entry(Action::Updated, "a", 4)];
-    let fixture = Fixture::with(entries.into()).await;
-    assert_eq!(fixture.revisions("a", ChangeFilter { until: Some(timestamp(3 * SECOND)), ..all() }).await, [3, 1]);
+    let fixture = Fixture::new(entries.into()).await;
+    assert_eq!(
+        fixture.revisions("a", ChangeFilter { until: Some(timestamp(3 * SECOND)), ..all_changes() }).await,
+        [3, 1]
+    );
 
-    let (key, filter) = (Key::new("configmaps", "shop", "a"), ChangeFilter { limit: 1, skip_status: true, ..all() });
+    let (key, filter) =
+        (Key::new("configmaps", "shop", "a"), ChangeFilter { limit: 1, skip_status: true, ..all_changes() });
     let (rows, more) = fixture.db.changes(&key, filter, Some("http://jaeger")).await.unwrap();
     assert!(more);
     // A change is compared with the version just before it, even if that is skipped.
@@ -126,7 +130,7 @@ async fn changes_are_selected_by_time_page_and_status() {
 
 #[tokio::test]
 async fn a_history_is_read_from_the_index_without_sorting() {
-    let fixture = Fixture::with(Vec::new()).await;
+    let fixture = Fixture::new(Vec::new()).await;
     let explain = "EXPLAIN QUERY PLAN SELECT * FROM recorder_changes WHERE resource = 'a' AND namespace = 'b' \
                    AND name = 'c' AND seq < 9 ORDER BY seq DESC LIMIT 5";
     let plan = sqlx::query(explain).fetch_all(fixture.db.0.pool()).await.unwrap();
@@ -137,8 +141,8 @@ async fn a_history_is_read_from_the_index_without_sorting() {
 #[tokio::test]
 async fn an_event_is_listed_once_and_outlives_its_expiry() {
     let event = |action, revision, count: i64| {
-        let about = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
-        let object = to_raw_value(&json!({"involvedObject": about, "message": "a\0b", "count": count})).ok();
+        let involved = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+        let object = to_raw_value(&json!({"involvedObject": involved, "message": "a\0b", "count": count})).ok();
         let object = object.filter(|_| action != Action::Deleted);
         Entry { resource: EVENTS.to_owned(), object, ..entry(action, "web.1", revision) }
     };
@@ -148,8 +152,8 @@ async fn an_event_is_listed_once_and_outlives_its_expiry() {
         event(Action::Observed, 2, 2),
         event(Action::Deleted, 3, 2),
     ];
-    let fixture = Fixture::with(entries.into()).await;
-    assert_eq!(fixture.number("SELECT COUNT(*) FROM recorder_events").await, 2);
+    let fixture = Fixture::new(entries.into()).await;
+    assert_eq!(fixture.scalar("SELECT COUNT(*) FROM recorder_events").await, 2);
     let target = EventTarget { namespace: "shop", group: "apps", kind: "Deployment", name: "web" };
     let [event] = &fixture.db.events(&target, None).await.unwrap()[..] else { panic!("one Event") };
     assert_eq!((event.count, event.message.as_str(), event.origin.user.as_str()), (2, "a\u{fffd}b", "ann"));
@@ -157,7 +161,7 @@ async fn an_event_is_listed_once_and_outlives_its_expiry() {
 
 #[tokio::test]
 async fn audit_records_are_stored_once_and_filtered() {
-    let fixture = Fixture::with(Vec::new()).await;
+    let fixture = Fixture::new(Vec::new()).await;
     let mut impersonated = request("c", 3, "bob", "get");
     impersonated.origin.impersonator = "ann".to_owned();
     // The second request reuses the first one's ID.
@@ -165,13 +169,13 @@ async fn audit_records_are_stored_once_and_filtered() {
     for _ in 0..2 {
         fixture.db.append_audit(records.clone()).await.unwrap();
     }
-    let everything = AuditFilter { limit: 10, ..AuditFilter::default() };
+    let unfiltered = AuditFilter { limit: 10, ..AuditFilter::default() };
     for (filter, expected, more) in [
-        (everything.clone(), &[0, 1, 2][..], false),
-        (AuditFilter { user: Some("ann".to_owned()), ..everything.clone() }, &[0, 2], false),
-        (AuditFilter { verb: Some("delete".to_owned()), ..everything.clone() }, &[1], false),
-        (AuditFilter { until: Some(timestamp(SECOND)), ..everything.clone() }, &[0], false),
-        (AuditFilter { since: Some(timestamp(2 * SECOND)), limit: 1, ..everything.clone() }, &[2], true),
+        (unfiltered.clone(), &[0, 1, 2][..], false),
+        (AuditFilter { user: Some("ann".to_owned()), ..unfiltered.clone() }, &[0, 2], false),
+        (AuditFilter { verb: Some("delete".to_owned()), ..unfiltered.clone() }, &[1], false),
+        (AuditFilter { until: Some(timestamp(SECOND)), ..unfiltered.clone() }, &[0], false),
+        (AuditFilter { since: Some(timestamp(2 * SECOND)), limit: 1, ..unfiltered.clone() }, &[2], true),
     ] {
         let expected: Vec<_> = expected.iter().map(|index| records[*index].clone()).collect();
         assert_eq!(fixture.db.audit(&filter, None).await.unwrap(), (expected, more), "{filter:?}");
@@ -180,7 +184,7 @@ async fn audit_records_are_stored_once_and_filtered() {
 
 #[tokio::test]
 async fn only_a_long_silence_is_a_gap_in_the_audit_log() {
-    let fixture = Fixture::with(Vec::new()).await;
+    let fixture = Fixture::new(Vec::new()).await;
     for second in [11, 100] {
         let cursor = fixture.db.cursor().await.unwrap();
         fixture.db.append(&cursor, batch(Vec::new()), second * SECOND).await.unwrap();
@@ -192,7 +196,7 @@ async fn only_a_long_silence_is_a_gap_in_the_audit_log() {
 }
 
 #[tokio::test]
-async fn retention_by_age_leaves_the_last_version_of_an_existing_object() {
+async fn retention_by_age_preserves_the_last_version_of_an_existing_object() {
     use Action::{Created, Deleted, Updated};
     let changes = [
         (Created, "idle"),
@@ -203,30 +207,30 @@ async fn retention_by_age_leaves_the_last_version_of_an_existing_object() {
         (Updated, "busy"),
     ];
     let entries = changes.into_iter().zip(1..).map(|((action, name), revision)| entry(action, name, revision));
-    let fixture = Fixture::with(entries.collect()).await;
+    let fixture = Fixture::new(entries.collect()).await;
     fixture.db.append_audit(vec![request("a", 5, "ann", "get"), request("b", 6, "ann", "get")]).await.unwrap();
 
     fixture.prune(60, 1 << 30, 66).await;
-    assert_eq!(fixture.revisions("idle", all()).await, [1]);
-    assert_eq!(fixture.revisions("busy", all()).await, [6, 3]);
-    assert!(fixture.revisions("gone", all()).await.is_empty());
-    assert_eq!(fixture.number("SELECT COUNT(*) FROM recorder_audit").await, 1);
+    assert_eq!(fixture.revisions("idle", all_changes()).await, [1]);
+    assert_eq!(fixture.revisions("busy", all_changes()).await, [6, 3]);
+    assert!(fixture.revisions("gone", all_changes()).await.is_empty());
+    assert_eq!(fixture.scalar("SELECT COUNT(*) FROM recorder_audit").await, 1);
     assert_eq!(fixture.db.pruned_until(Table::Changes).await.unwrap(), Some(timestamp(5 * SECOND)));
 
     fixture.prune(60, 1 << 30, 1000).await;
-    assert_eq!(fixture.revisions("busy", all()).await, [6]);
+    assert_eq!(fixture.revisions("busy", all_changes()).await, [6]);
     assert_eq!(fixture.db.live_objects().await.unwrap().len(), 2);
 }
 
 #[tokio::test]
-async fn retention_by_size_deletes_the_oldest_of_the_table_that_is_too_large() {
-    let fixture = Fixture::with((1..=5000).map(|revision| entry(Action::Updated, "a", revision)).collect()).await;
+async fn retention_by_size_prunes_only_the_oversized_table() {
+    let fixture = Fixture::new((1..=5000).map(|revision| entry(Action::Updated, "a", revision)).collect()).await;
     fixture.db.append_audit(vec![request("a", 1, "ann", "get")]).await.unwrap();
     fixture.prune(1_000_000, 100_000, 5000).await;
-    let size = fixture.number("SELECT SUM(size) FROM recorder_changes").await;
+    let size = fixture.scalar("SELECT SUM(size) FROM recorder_changes").await;
     assert!((59_000..=60_000).contains(&size), "{size}");
-    assert_eq!(fixture.number("SELECT size FROM recorder_usage WHERE records = 'changes'").await, size);
-    let revisions = fixture.revisions("a", all()).await;
+    assert_eq!(fixture.scalar("SELECT size FROM recorder_usage WHERE records = 'changes'").await, size);
+    let revisions = fixture.revisions("a", all_changes()).await;
     assert_eq!(revisions, (5001 - revisions.len() as i64..=5000).rev().collect::<Vec<_>>());
-    assert_eq!(fixture.number("SELECT COUNT(*) FROM recorder_audit").await, 1);
+    assert_eq!(fixture.scalar("SELECT COUNT(*) FROM recorder_audit").await, 1);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::time::Instant;
-use trireme_client::wake;
+use trireme_client::trigger;
 use trireme_telemetry::SpanExt as _;
 use trireme_telemetry::attributes::{NAMESPACE, NODE, OBJECT, POD_UID};
 
@@ -19,22 +19,22 @@ use crate::plugins::Profile;
 use crate::preemption::{self, Budget, Victims};
 use crate::queue::QueuedPod;
 
-/// The node for a Pod, and what the plugins must set aside there.
-type Choice = (String, Vec<Box<dyn Reservation>>);
+/// The node for a Pod, and the plugins' reservations on it.
+type Selection = (String, Vec<Box<dyn Reservation>>);
 
 impl Scheduler {
-    pub(super) fn attempt(&mut self, waiting: QueuedPod) {
+    pub(super) fn attempt(&mut self, queued: QueuedPod) {
         let started = Instant::now();
-        let pod = waiting.pod.clone();
-        let span = self.span(&waiting);
-        let placed = span.in_scope(|| self.place(&pod));
+        let pod = queued.pod.clone();
+        let span = self.span(&queued);
+        let result = span.in_scope(|| self.select_node(&pod));
         metrics::histogram!("scheduler_scheduling_algorithm_duration_seconds").record(started.elapsed().as_secs_f64());
-        match placed {
+        match result {
             Ok((node, reservations)) => {
                 record_attempt("scheduled");
                 let _entered = span.entered();
                 let _reserve = trireme_telemetry::span("reserve").attribute(NODE, node.clone()).start();
-                self.reserve(waiting, node, reservations);
+                self.reserve(queued, node, reservations);
             }
             Err((reason, victims)) => {
                 record_attempt("unschedulable");
@@ -46,29 +46,29 @@ impl Scheduler {
                 }
                 let _entered = span.entered();
                 self.report_failure(&pod, report::Reason::Unschedulable, message, victims);
-                self.queue.failed(waiting, reason.plugins, Instant::now());
+                self.queue.failed(queued, reason.plugins, Instant::now());
             }
         }
     }
 
     /// The span `schedule <pod>`, a child of the write that queued the Pod.
-    fn span(&self, waiting: &QueuedPod) -> tracing::Span {
+    fn span(&self, queued: &QueuedPod) -> tracing::Span {
         let now = i64::try_from(self.deps.clock.now().as_nanosecond()).unwrap_or(i64::MAX);
-        let (parent, links) = wake::parent(&waiting.wakes, &waiting.reacted, now, self.deps.trace_window);
-        trireme_telemetry::span(format!("schedule {}", waiting.pod.key()))
+        let (parent, links) = trigger::parent(&queued.wakes, &queued.reacted, now, self.deps.trace_window);
+        trireme_telemetry::span(format!("schedule {}", queued.pod.key()))
             .parent(parent)
             .links(&links)
-            .attribute(NAMESPACE, waiting.pod.namespace().to_owned())
-            .attribute(OBJECT, waiting.pod.name().to_owned())
-            .attribute(POD_UID, waiting.pod.uid().to_owned())
-            .attribute("attempt", i64::from(waiting.attempts))
+            .attribute(NAMESPACE, queued.pod.namespace().to_owned())
+            .attribute(OBJECT, queued.pod.name().to_owned())
+            .attribute(POD_UID, queued.pod.uid().to_owned())
+            .attribute("attempt", i64::from(queued.attempts))
             .start()
     }
 
     /// Finds the best node.
-    fn place(&mut self, pod: &SharedPod) -> Result<Choice, (Box<Unschedulable>, Option<Victims>)> {
-        let replicas = replicas::of(pod, &self.informers);
-        let Self { cache, profile, equivalence, informers, start, ties, .. } = self;
+    fn select_node(&mut self, pod: &SharedPod) -> Result<Selection, (Box<Unschedulable>, Option<Victims>)> {
+        let replicas = replicas::selector_for(pod, &self.informers);
+        let Self { cache, profile, equivalence, informers, next_start_node: start, tie_break: ties, .. } = self;
         cache.with_snapshot_for(pod, |snapshot| {
             let input = SchedulingInput { pod, snapshot, replicas: &replicas };
             let mut unshared = NodeResults::default();
@@ -86,7 +86,7 @@ impl Scheduler {
             let _score = trireme_telemetry::span("score").attribute("nodes", feasible.len() as i64).start();
             let node = nominated_node(input, &feasible).unwrap_or_else(|| {
                 let totals = algorithm::totals_reusing(results, profile, input, &feasible);
-                feasible[algorithm::best(&totals, ties.as_mut())]
+                feasible[algorithm::select_best(&totals, ties.as_mut())]
             });
             Ok((node.name().to_owned(), state.reservations(node)))
         })
@@ -119,10 +119,10 @@ pub(super) fn record_attempt(result: &'static str) {
 }
 
 fn budget_of(budget: &Arc<PodDisruptionBudget>) -> Budget {
-    let wanted = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
+    let label_selector = budget.spec.as_ref().and_then(|spec| spec.selector.as_ref());
     Budget {
         namespace: budget.metadata.namespace.clone().unwrap_or_default(),
-        selector: selector(wanted),
+        selector: selector(label_selector),
         allowed: budget.status.as_ref().map_or(0, |status| status.disruptions_allowed.map_or(0, i64::from)),
     }
 }

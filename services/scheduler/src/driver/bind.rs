@@ -34,8 +34,8 @@ impl Binder {
     /// Binds the Pod and records an Event.
     pub(super) async fn bind(&self, pod: &SharedPod, node: &str) -> Result<(), Failure> {
         let span = trireme_telemetry::span("bind").attribute(NODE, node.to_owned()).start();
-        let bound = self.write(pod, node).instrument(span.clone()).await;
-        match &bound {
+        let result = self.write(pod, node).instrument(span.clone()).await;
+        match &result {
             Ok(()) => {
                 let note = format!("Successfully assigned {}/{} to {node}", pod.namespace(), pod.name());
                 self.events.unique_event(pod.pod.as_ref(), EventType::Normal, ("Scheduled", "Binding"), note);
@@ -43,7 +43,7 @@ impl Binder {
             }
             Err(failure) => span.fail(failure.reason.clone()),
         }
-        bound
+        result
     }
 
     async fn write(&self, pod: &SharedPod, node: &str) -> Result<(), Failure> {
@@ -53,7 +53,7 @@ impl Binder {
             "target": {"kind": "Node", "name": node},
         });
         let pods = self.client.namespaced::<Pod>(pod.namespace());
-        let held = || self.lease.holdings().epoch(0);
+        let current_epoch = || self.lease.holdings().epoch(0);
         let (pods, binding) = (&pods, &binding);
         let write = || {
             let fence = self.fence.clone();
@@ -61,11 +61,11 @@ impl Binder {
             let request = Box::pin(pods.create_subresource(pod.name(), "binding", binding));
             async move { context::fenced(fence, request).await.map(drop) }
         };
-        match retry_until_known(self.fence.epoch, held, write).await {
+        match retry_until_known(self.fence.epoch, current_epoch, write).await {
             Ok(()) => Ok(()),
-            Err(Stopped::LeaseLost) => Err(failed(LEASE_LOST)),
-            Err(Stopped::Rejected { error, retried }) => {
-                if error.is_claim_lost() {
+            Err(WriteError::LeaseLost) => Err(failed(LEASE_LOST)),
+            Err(WriteError::Rejected { error, retried }) => {
+                if error.is_lease_lost() {
                     self.lease.report_fenced_write();
                 }
                 // An earlier attempt without a response may have succeeded.
@@ -93,7 +93,7 @@ impl Binder {
 
 /// Why a write was abandoned.
 #[derive(Debug)]
-enum Stopped {
+enum WriteError {
     /// The lease was lost, or has a new epoch.
     LeaseLost,
     /// The server rejected it; `retried` if an earlier attempt got no response.
@@ -103,22 +103,22 @@ enum Stopped {
 /// Retries a write until its outcome is known, as long as the lease has the given epoch.
 async fn retry_until_known<F: Future<Output = Result<(), Error>>>(
     epoch: i64,
-    held: impl Fn() -> Option<i64>,
+    current_epoch: impl Fn() -> Option<i64>,
     write: impl Fn() -> F,
-) -> Result<(), Stopped> {
+) -> Result<(), WriteError> {
     let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
     let mut retried = false;
-    while held() == Some(epoch) {
+    while current_epoch() == Some(epoch) {
         match write().await {
             Ok(()) => return Ok(()),
             Err(error) if error.is_outcome_unknown() => {
                 retried = true;
-                tokio::time::sleep(backoff.wait()).await;
+                tokio::time::sleep(backoff.next_delay()).await;
             }
-            Err(error) => return Err(Stopped::Rejected { error, retried }),
+            Err(error) => return Err(WriteError::Rejected { error, retried }),
         }
     }
-    Err(Stopped::LeaseLost)
+    Err(WriteError::LeaseLost)
 }
 
 pub(super) fn failed(reason: impl Into<String>) -> Failure {
@@ -131,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    fn unknown() -> Error {
+    fn unknown_outcome() -> Error {
         let error = Error::disconnected("the response was lost");
         assert!(error.is_outcome_unknown());
         error
@@ -139,25 +139,25 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_write_without_a_response_is_retried() {
-        let tries = Cell::new(0);
+        let attempts = Cell::new(0);
         let write = || {
-            tries.set(tries.get() + 1);
-            std::future::ready(if tries.get() < 3 { Err(unknown()) } else { Ok(()) })
+            attempts.set(attempts.get() + 1);
+            std::future::ready(if attempts.get() < 3 { Err(unknown_outcome()) } else { Ok(()) })
         };
         retry_until_known(5, || Some(5), write).await.unwrap();
-        assert_eq!(tries.get(), 3);
+        assert_eq!(attempts.get(), 3);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_binding_is_not_retried_under_a_later_lease() {
         // Lost and acquired again before the retry: the node's resources may belong to another Pod by now.
-        let (tries, epoch) = (Cell::new(0), Cell::new(5));
+        let (attempts, epoch) = (Cell::new(0), Cell::new(5));
         let write = || {
-            tries.set(tries.get() + 1);
+            attempts.set(attempts.get() + 1);
             epoch.set(6);
-            std::future::ready(Err(unknown()))
+            std::future::ready(Err(unknown_outcome()))
         };
-        assert!(matches!(retry_until_known(5, || Some(epoch.get()), write).await, Err(Stopped::LeaseLost)));
-        assert_eq!(tries.get(), 1);
+        assert!(matches!(retry_until_known(5, || Some(epoch.get()), write).await, Err(WriteError::LeaseLost)));
+        assert_eq!(attempts.get(), 1);
     }
 }

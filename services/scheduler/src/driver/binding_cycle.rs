@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use tracing::Instrument as _;
-use trireme_client::{Wakes, context};
+use trireme_client::{Triggers, context};
 use trireme_telemetry::SpanExt as _;
 
 use super::attempt::record_attempt;
 use super::bind::{Binder, Failure, LEASE_LOST, failed};
-use super::inputs::Report;
+use super::inputs::TaskResult;
 use super::{Scheduler, report};
 use crate::framework::{Permit, Reservation};
 use crate::hints::ClusterEvent;
@@ -23,7 +23,7 @@ const PERMIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A Pod that is assumed on a node, with what plugins have reserved for it.
 pub(super) struct Placement {
-    waiting: QueuedPod,
+    queued: QueuedPod,
     node: String,
     reservations: Vec<Box<dyn Reservation>>,
     /// The lease epoch under which the node was chosen. Under a later one, its resources may belong to another Pod.
@@ -34,20 +34,24 @@ pub(super) struct Placement {
 
 impl Scheduler {
     /// Reserves the node's resources and the plugins' for the Pod, and starts its binding cycle.
-    pub(super) fn reserve(&mut self, waiting: QueuedPod, node: String, reservations: Vec<Box<dyn Reservation>>) {
-        self.cache.assume(waiting.pod.clone(), &node);
+    pub(super) fn reserve(&mut self, queued: QueuedPod, node: String, reservations: Vec<Box<dyn Reservation>>) {
+        self.cache.assume(queued.pod.clone(), &node);
         reservations.iter().for_each(|reservation| reservation.reserve(&mut self.cache));
-        let (epoch, span, deadline) = (self.leading, tracing::Span::current(), Instant::now() + PERMIT_TIMEOUT);
-        let placement = Box::new(Placement { waiting, node, reservations, epoch, span, deadline });
+        let (epoch, span, deadline) = (self.leader_epoch, tracing::Span::current(), Instant::now() + PERMIT_TIMEOUT);
+        let placement = Box::new(Placement { queued, node, reservations, epoch, span, deadline });
         if placement.reservations.is_empty() { self.bind(placement) } else { self.pre_bind(placement) }
     }
 
     fn pre_bind(&mut self, placement: Box<Placement>) {
-        let Some(fence) = self.fence(&placement.waiting.pod) else {
+        let Some(fence) = self.fence(&placement.queued.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
         let client = &self.deps.client;
-        let steps: Vec<_> = placement.reservations.iter().map(|one| (one.plugin(), one.pre_bind(client))).collect();
+        let steps: Vec<_> = placement
+            .reservations
+            .iter()
+            .map(|reservation| (reservation.plugin(), reservation.pre_bind(client)))
+            .collect();
         let span = placement.span.in_scope(|| trireme_telemetry::span("pre-bind").start());
         let writes = async move {
             for (plugin, step) in steps {
@@ -56,11 +60,11 @@ impl Scheduler {
             Ok(())
         };
         let writes = context::fenced(fence, writes).instrument(span);
-        self.write_in_slot(async move { Report::PreBound(placement, writes.await) });
+        self.write_in_slot(async move { TaskResult::PreBound(placement, writes.await) });
     }
 
-    pub(super) fn pre_bound(&mut self, placement: Box<Placement>, result: Result<(), Failure>) {
-        self.bindings -= 1;
+    pub(super) fn on_pre_bound(&mut self, placement: Box<Placement>, result: Result<(), Failure>) {
+        self.bindings_in_flight -= 1;
         match result {
             Ok(()) => {
                 self.awaiting_permit.push_back(placement);
@@ -70,7 +74,7 @@ impl Scheduler {
         }
     }
 
-    /// Moves on the waiting Pods that are permitted, as far as there are free slots, and those that never will be.
+    /// Binds the waiting Pods that are permitted, as far as there are free slots, and unreserves those that are denied.
     pub(super) fn check_permits(&mut self) {
         for placement in std::mem::take(&mut self.awaiting_permit) {
             match self.permit(&placement) {
@@ -82,8 +86,8 @@ impl Scheduler {
     }
 
     fn permit(&self, placement: &Placement) -> Permit {
-        let uid = placement.waiting.pod.uid();
-        if placement.epoch != self.leading {
+        let uid = placement.queued.pod.uid();
+        if placement.epoch != self.leader_epoch {
             return Permit::Deny(LEASE_LOST.to_owned());
         }
         if !self.cache.is_assumed(uid) {
@@ -106,20 +110,22 @@ impl Scheduler {
     }
 
     fn bind(&mut self, placement: Box<Placement>) {
-        let Some(fence) = self.fence(&placement.waiting.pod) else {
+        let Some(fence) = self.fence(&placement.queued.pod) else {
             return self.unreserve(*placement, failed(LEASE_LOST));
         };
         let (client, lease) = (self.deps.client.clone(), self.deps.lease.clone());
         let binder = Binder { client, lease, fence, events: self.recorder.clone() };
-        let (pod, node, span) = (placement.waiting.pod.clone(), placement.node.clone(), placement.span.clone());
-        self.write_in_slot(async move { Report::Bound(placement, binder.bind(&pod, &node).instrument(span).await) });
+        let (pod, node, span) = (placement.queued.pod.clone(), placement.node.clone(), placement.span.clone());
+        self.write_in_slot(
+            async move { TaskResult::Bound(placement, binder.bind(&pod, &node).instrument(span).await) },
+        );
     }
 
-    pub(super) fn bound(&mut self, placement: Placement, result: Result<(), Failure>) {
-        self.bindings -= 1;
+    pub(super) fn on_bound(&mut self, placement: Placement, result: Result<(), Failure>) {
+        self.bindings_in_flight -= 1;
         match result {
             Ok(()) => {
-                let QueuedPod { pod, since, .. } = &placement.waiting;
+                let QueuedPod { pod, since, .. } = &placement.queued;
                 metrics::histogram!("scheduler_pod_scheduling_sli_duration_seconds")
                     .record(since.elapsed().as_secs_f64());
                 self.queue.done(pod.uid());
@@ -129,30 +135,31 @@ impl Scheduler {
         self.check_permits();
     }
 
-    fn write_in_slot(&mut self, write: impl Future<Output = Report> + Send + 'static) {
-        self.bindings += 1;
-        let (reports, write) = (self.reports.clone(), self.writes.track_future(write));
+    fn write_in_slot(&mut self, write: impl Future<Output = TaskResult> + Send + 'static) {
+        self.bindings_in_flight += 1;
+        let (reports, write) = (self.results_tx.clone(), self.writes.track_future(write));
         self.spawn("bind", async move {
             let _ = reports.send(write.await).await;
         });
     }
 
-    /// Releases what the Pod had reserved, wakes the Pods that can use it, and requeues the Pod unless it is gone.
+    /// Releases the Pod's reservations, requeues the Pods that can use them, and requeues the Pod unless it was
+    /// deleted.
     fn unreserve(&mut self, placement: Placement, failure: Failure) {
-        let Placement { waiting, node, reservations, span, .. } = placement;
-        let (pod, Failure { pod_deleted, reason }) = (waiting.pod.clone(), failure);
+        let Placement { queued, node, reservations, span, .. } = placement;
+        let (pod, Failure { pod_deleted, reason }) = (queued.pod.clone(), failure);
         record_attempt("error");
         span.fail(reason.clone());
         reservations.iter().rev().for_each(|reservation| reservation.unreserve(&mut self.cache));
         let bound_meanwhile = self.cache.pod(pod.uid()).is_some() && !self.cache.is_assumed(pod.uid());
         self.cache.forget(pod.uid());
         let released = ClusterEvent::PodGone { pod: pod.clone(), node: self.cache.node(&node).cloned() };
-        self.requeue_on(&released, &Wakes::default());
+        self.requeue_on(&released, &Triggers::default());
         if pod_deleted || bound_meanwhile {
             return self.queue.done(pod.uid());
         }
-        let Some(pod) = self.queue.errored(waiting, Instant::now()) else { return };
-        self.nominated(&pod);
+        let Some(pod) = self.queue.errored(queued, Instant::now()) else { return };
+        self.update_nomination(&pod);
         tracing::warn!(pod = %pod.key(), "failed to bind: {reason}");
         span.in_scope(|| self.report_failure(&pod, report::Reason::SchedulerError, reason, None));
     }

@@ -6,14 +6,14 @@ use k8s_openapi::api::apps::v1::{ReplicaSet, StatefulSet};
 use k8s_openapi::api::core::v1::{Namespace, Node, Pod, ReplicationController, Service};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use tokio::time::Instant;
-use trireme_client::{Change, Client, Event, Informer, Known, Tasks, Wakes};
+use trireme_client::{Change, Client, Event, Informer, Tasks, Triggers, TypedResource};
 
 use super::storage::StorageInformers;
 use super::{Scheduler, replicas};
 use crate::hints::{ClusterEvent, StorageEvent};
 use crate::model::{PodInfo, SlimPod, trim_node, trim_replica_set};
 
-/// What the scheduler watches.
+/// The scheduler's informers.
 #[derive(Debug, Clone)]
 pub(super) struct Informers {
     pub(super) pods: Informer<SlimPod>,
@@ -29,7 +29,7 @@ pub(super) struct Informers {
 
 impl Informers {
     pub(super) fn start(client: &Client, tasks: &Tasks) -> Self {
-        fn all<K: Known>(client: &Client, tasks: &Tasks) -> Informer<K> {
+        fn watch_all<K: TypedResource>(client: &Client, tasks: &Tasks) -> Informer<K> {
             Informer::builder(client).start(tasks)
         }
         // Finished Pods use no resources.
@@ -39,12 +39,12 @@ impl Informers {
         Self {
             pods,
             nodes: Informer::builder(client).transform(trim_node).start(tasks),
-            namespaces: all(client, tasks),
+            namespaces: watch_all(client, tasks),
             services: Informer::builder(client).index(replicas::BY_SELECTOR, replicas::selector_index).start(tasks),
-            replication_controllers: all(client, tasks),
+            replication_controllers: watch_all(client, tasks),
             replica_sets: Informer::builder(client).transform(trim_replica_set).start(tasks),
-            stateful_sets: all(client, tasks),
-            budgets: all(client, tasks),
+            stateful_sets: watch_all(client, tasks),
+            budgets: watch_all(client, tasks),
             storage: StorageInformers::start(client, tasks),
         }
     }
@@ -68,29 +68,29 @@ impl Informers {
 // === impl Scheduler ===
 
 impl Scheduler {
-    pub(super) fn node(&mut self, event: Event<Node>) {
-        let wakes = Wakes::from(event.cause);
+    pub(super) fn on_node_event(&mut self, event: Event<Node>) {
+        let triggers = Triggers::from(event.cause);
         match event.change {
             Change::Added(node) | Change::Updated { new: node, .. } => {
                 let name = node.metadata.name.clone().unwrap_or_default();
                 let cluster_event = ClusterEvent::node(self.cache.node(&name), &node);
                 self.cache.set_node(node);
                 if let Some(cluster_event) = cluster_event {
-                    self.requeue_on(&cluster_event, &wakes);
+                    self.requeue_on(&cluster_event, &triggers);
                 }
             }
             Change::Deleted(node) => {
                 let name = node.metadata.name.clone().unwrap_or_default();
                 if let Some(existing) = self.cache.node(&name).cloned() {
                     self.cache.remove_node(&name);
-                    self.requeue_on(&ClusterEvent::NodeGone(existing), &wakes);
+                    self.requeue_on(&ClusterEvent::NodeGone(existing), &triggers);
                     self.check_permits();
                 }
             }
         }
     }
 
-    pub(super) fn namespace(&mut self, event: Event<Namespace>) {
+    pub(super) fn on_namespace_event(&mut self, event: Event<Namespace>) {
         let namespace = event.change.object().clone();
         let name = namespace.metadata.name.as_deref().unwrap_or_default();
         match event.change {
@@ -99,19 +99,24 @@ impl Scheduler {
         }
     }
 
-    pub(super) fn storage(&mut self, event: &StorageEvent, wakes: &Wakes) {
+    pub(super) fn on_storage_event(&mut self, event: &StorageEvent, triggers: &Triggers) {
         self.cache.storage_mut().apply(event);
         let profile = &self.profile;
-        self.queue.happened(wakes, Instant::now(), |plugins, pod| profile.storage_helps(plugins, pod, event));
+        self.queue
+            .requeue_on_event(triggers, Instant::now(), |plugins, pod| profile.storage_helps(plugins, pod, event));
         self.check_permits();
     }
 
-    pub(super) fn pod(&mut self, event: Event<SlimPod>) {
-        let wakes = Wakes::from(event.cause);
+    pub(super) fn on_pod_event(&mut self, event: Event<SlimPod>) {
+        let triggers = Triggers::from(event.cause);
         match event.change {
             Change::Added(pod) | Change::Updated { new: pod, .. } => {
                 let pod = pod.0.clone();
-                if pod.node_name().is_empty() { self.pending(pod, wakes) } else { self.placed(pod, &wakes) }
+                if pod.node_name().is_empty() {
+                    self.on_pending_pod(pod, triggers)
+                } else {
+                    self.on_assigned_pod(pod, &triggers)
+                }
             }
             Change::Deleted(pod) => {
                 let uid = pod.0.uid().to_owned();
@@ -119,34 +124,34 @@ impl Scheduler {
                 self.cache.unnominate(&uid);
                 if let Some(pod) = self.cache.remove_pod(&uid) {
                     let node = self.cache.node(pod.node_name()).cloned();
-                    self.requeue_on(&ClusterEvent::PodGone { pod, node }, &wakes);
+                    self.requeue_on(&ClusterEvent::PodGone { pod, node }, &triggers);
                     self.check_permits();
                 }
             }
         }
     }
 
-    fn placed(&mut self, pod: Arc<PodInfo>, wakes: &Wakes) {
+    fn on_assigned_pod(&mut self, pod: Arc<PodInfo>, triggers: &Triggers) {
         let uid = pod.uid().to_owned();
         self.queue.remove(&uid);
         self.cache.unnominate(&uid);
         let existing = self.cache.pod(&uid).filter(|_| !self.cache.is_assumed(&uid)).cloned();
         self.cache.set_pod(pod.clone());
         match existing {
-            None => self.requeue_on(&ClusterEvent::PodBound(pod), wakes),
+            None => self.requeue_on(&ClusterEvent::PodBound(pod), triggers),
             Some(old) if pod.is_terminating() && !old.is_terminating() => {
                 // A victim is terminating: retry the Pods nominated for its node, to update their messages.
                 let node = pod.node_name();
-                self.queue.look_again(Instant::now(), |waiting| waiting.nominated_node() == node);
+                self.queue.retry_after_backoff(Instant::now(), |waiting| waiting.nominated_node() == node);
             }
             Some(old) if old.labels() != pod.labels() || old.requests != pod.requests => {
-                self.requeue_on(&ClusterEvent::PodChanged { old, new: pod }, wakes);
+                self.requeue_on(&ClusterEvent::PodChanged { old, new: pod }, triggers);
             }
             Some(_) => {}
         }
     }
 
-    fn pending(&mut self, pod: Arc<PodInfo>, wakes: Wakes) {
+    fn on_pending_pod(&mut self, pod: Arc<PodInfo>, triggers: Triggers) {
         let uid = pod.uid().to_owned();
         let scheduler_name = pod.spec().and_then(|spec| spec.scheduler_name.as_deref()).unwrap_or("default-scheduler");
         if scheduler_name != self.deps.scheduler_name {
@@ -162,24 +167,24 @@ impl Scheduler {
             self.queue.changed_in_flight(&pod);
             return;
         }
-        self.nominated(&pod);
+        self.update_nomination(&pod);
         let profile = &self.profile;
-        self.queue.set(pod, wakes, Instant::now(), |plugins, old, new| {
-            let itself = ClusterEvent::PodItself { old: old.clone(), new: new.clone() };
-            profile.helps(plugins, new, &itself)
+        self.queue.set(pod, triggers, Instant::now(), |plugins, old, new| {
+            let event = ClusterEvent::PodItself { old: old.clone(), new: new.clone() };
+            profile.helps(plugins, new, &event)
         });
     }
 
     /// Reserves resources on the Pod's nominated node, if it has one.
-    pub(super) fn nominated(&mut self, pod: &Arc<PodInfo>) {
+    pub(super) fn update_nomination(&mut self, pod: &Arc<PodInfo>) {
         match pod.nominated_node() {
             "" => self.cache.unnominate(pod.uid()),
             node => self.cache.nominate(pod.clone(), node),
         }
     }
 
-    pub(super) fn requeue_on(&mut self, event: &ClusterEvent, wakes: &Wakes) {
+    pub(super) fn requeue_on(&mut self, event: &ClusterEvent, triggers: &Triggers) {
         let profile = &self.profile;
-        self.queue.happened(wakes, Instant::now(), |plugins, pod| profile.helps(plugins, pod, event));
+        self.queue.requeue_on_event(triggers, Instant::now(), |plugins, pod| profile.helps(plugins, pod, event));
     }
 }

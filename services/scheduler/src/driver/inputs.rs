@@ -6,7 +6,7 @@ use futures::stream::{BoxStream, Fuse, StreamExt as _};
 use k8s_openapi::api::core::v1::{Namespace, Node};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::{ReceiverStream, WatchStream};
-use trireme_client::{Event, ShardLease, Wakes};
+use trireme_client::{Event, ShardLease, Triggers};
 
 use super::bind::Failure;
 use super::binding_cycle::Placement;
@@ -20,9 +20,9 @@ pub(super) enum Input {
     LeaseChanged,
     Node(Event<Node>),
     Namespace(Event<Namespace>),
-    Storage(StorageEvent, Wakes),
+    Storage(StorageEvent, Triggers),
     Pod(Event<SlimPod>),
-    Report(Report),
+    TaskResult(TaskResult),
     /// The queue has a Pod that can be scheduled now.
     PodReady,
     /// A backoff or the wait for a permit has ended.
@@ -30,7 +30,7 @@ pub(super) enum Input {
 }
 
 /// The results of tasks.
-pub(super) enum Report {
+pub(super) enum TaskResult {
     /// All informers have caught up with the lease of this epoch.
     Synced(i64),
     /// The PreBind writes have finished.
@@ -44,19 +44,19 @@ pub(super) struct Inputs([Fuse<BoxStream<'static, Input>>; 6]);
 
 impl Inputs {
     /// Each subscription starts with the objects that exist.
-    pub(super) fn subscribe(lease: &ShardLease, informers: &Informers, reports: mpsc::Receiver<Report>) -> Self {
+    pub(super) fn subscribe(lease: &ShardLease, informers: &Informers, results: mpsc::Receiver<TaskResult>) -> Self {
         let sources = [
             WatchStream::new(lease.watch()).map(|_| Input::LeaseChanged).boxed(),
             informers.nodes.subscribe().into_stream().map(Input::Node).boxed(),
             informers.namespaces.subscribe().into_stream().map(Input::Namespace).boxed(),
-            informers.storage.events().map(|(event, wakes)| Input::Storage(event, wakes)).boxed(),
+            informers.storage.events().map(|(event, triggers)| Input::Storage(event, triggers)).boxed(),
             informers.pods.subscribe().into_stream().map(Input::Pod).boxed(),
-            ReceiverStream::new(reports).map(Input::Report).boxed(),
+            ReceiverStream::new(results).map(Input::TaskResult).boxed(),
         ];
         Self(sources.map(|source| source.fuse()))
     }
 
-    /// The most urgent message. If there is none, the task is woken by the next.
+    /// Returns the most urgent message. If there is none, the task is woken when the next one arrives.
     pub(super) fn poll_next(&mut self, cx: &mut task::Context<'_>) -> Option<Input> {
         self.0.iter_mut().find_map(|source| match source.poll_next_unpin(cx) {
             Poll::Ready(input) => input,

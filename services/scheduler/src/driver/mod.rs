@@ -1,10 +1,11 @@
-//! The supervised scheduling actor. It owns the cache and the queue, schedules one Pod at a time, and leaves all writes to
-//! tasks.
+//! The supervised scheduling actor. It owns the cache and the queue, schedules one Pod at a time, and leaves all writes
+//! to tasks.
 //!
 //! Only the leader schedules. The other replicas keep their caches current, so that they can take over at once.
 //!
-//! After a panic, a new actor rebuilds the cache and the queue from the informers. It does not know which Pods the previous
-//! one had assumed, so it schedules only once that one's bindings have finished and the informers have seen them.
+//! After a panic, a new actor rebuilds the cache and the queue from the informers. It does not know which Pods the
+//! previous one had assumed, so it schedules only once that one's bindings have finished and the informers have seen
+//! them.
 
 mod attempt;
 mod bind;
@@ -38,7 +39,7 @@ use crate::queue::Queue;
 
 use binding_cycle::Placement;
 use informers::Informers;
-use inputs::{Input, Inputs, Report};
+use inputs::{Input, Inputs, TaskResult};
 
 /// The maximum number of bindings in flight, and the capacity of the channel for their results.
 const MAX_BINDINGS: usize = 100;
@@ -62,23 +63,23 @@ pub(crate) struct Scheduler {
     informers: Informers,
     recorder: SeriesRecorder,
     profile: Profile,
-    ties: Box<dyn TieBreak>,
+    tie_break: Box<dyn TieBreak>,
     cache: Cache,
     equivalence: EquivalenceCache,
     queue: Queue,
     /// The gauges of [`Queue::counts`].
     queue_sizes: [metrics::Gauge; 4],
     /// Where the next search through the nodes begins.
-    start: usize,
+    next_start_node: usize,
     /// The epoch of the lease, while it is held.
-    held: Option<i64>,
-    /// The same, once the informers have caught up with it.
-    leading: Option<i64>,
+    lease_epoch: Option<i64>,
+    /// The epoch of the lease, once the informers have caught up with it.
+    leader_epoch: Option<i64>,
     /// How many bind slots are taken.
-    bindings: usize,
+    bindings_in_flight: usize,
     awaiting_permit: VecDeque<Box<Placement>>,
     inputs: Inputs,
-    reports: mpsc::Sender<Report>,
+    results_tx: mpsc::Sender<TaskResult>,
     next_due: Timer,
     /// The service's runtime, on which the tasks run.
     runtime: Handle,
@@ -92,7 +93,7 @@ impl Actor for Scheduler {
     fn started(&mut self, context: &mut Context<Self>) {
         // Only writes of the current epoch can still succeed, so a later one need not wait for them.
         let earlier_writes = self.writes.clone();
-        self.lease_changed(async move { earlier_writes.wait().await });
+        self.on_lease_changed(async move { earlier_writes.wait().await });
         context.run_interval(IDLE_TIMEOUT, |scheduler, _| scheduler.evict_idle());
         actor::poll_inputs(context, Self::poll_input);
     }
@@ -103,12 +104,12 @@ impl Handler<Input> for Scheduler {
 
     fn handle(&mut self, input: Input, _: &mut Context<Self>) {
         match input {
-            Input::LeaseChanged => self.lease_changed(async {}),
-            Input::Node(event) => self.node(event),
-            Input::Namespace(event) => self.namespace(event),
-            Input::Storage(event, wakes) => self.storage(&event, &wakes),
-            Input::Pod(event) => self.pod(event),
-            Input::Report(report) => self.report(report),
+            Input::LeaseChanged => self.on_lease_changed(async {}),
+            Input::Node(event) => self.on_node_event(event),
+            Input::Namespace(event) => self.on_namespace_event(event),
+            Input::Storage(event, triggers) => self.on_storage_event(&event, &triggers),
+            Input::Pod(event) => self.on_pod_event(event),
+            Input::TaskResult(report) => self.on_task_result(report),
             Input::PodReady => self.schedule_next(),
             Input::Deadline => self.check_permits(),
         }
@@ -126,25 +127,25 @@ impl Scheduler {
         // A closed tracker still accepts tasks, and can be waited for whenever it is empty.
         writes.close();
         let factory = move || {
-            let (reports, results) = mpsc::channel(MAX_BINDINGS);
+            let (results_tx, results_rx) = mpsc::channel(MAX_BINDINGS);
             Self {
                 deps: deps.clone(),
                 informers: informers.clone(),
                 recorder: recorder.clone(),
                 profile: Profile::default(),
-                ties: Box::new(AtRandom),
+                tie_break: Box::new(AtRandom),
                 cache: Cache::default(),
                 equivalence: EquivalenceCache::default(),
                 queue: Queue::default(),
                 queue_sizes: ["active", "backoff", "unschedulable", "gated"]
                     .map(|name| metrics::gauge!("scheduler_pending_pods", "queue" => name)),
-                start: 0,
-                held: None,
-                leading: None,
-                bindings: 0,
+                next_start_node: 0,
+                lease_epoch: None,
+                leader_epoch: None,
+                bindings_in_flight: 0,
                 awaiting_permit: VecDeque::new(),
-                inputs: Inputs::subscribe(&deps.lease, &informers, results),
-                reports,
+                inputs: Inputs::subscribe(&deps.lease, &informers, results_rx),
+                results_tx,
                 next_due: Timer::default(),
                 runtime: runtime.clone(),
                 writes: writes.clone(),
@@ -166,14 +167,14 @@ impl Scheduler {
     }
 
     fn has_bind_slot(&self) -> bool {
-        self.bindings < MAX_BINDINGS
+        self.bindings_in_flight < MAX_BINDINGS
     }
 
     fn can_schedule(&self) -> bool {
-        self.leading.is_some() && self.has_bind_slot()
+        self.leader_epoch.is_some() && self.has_bind_slot()
     }
 
-    /// When a Pod becomes due, or its wait for a permit times out, without anything happening.
+    /// The earliest time at which a Pod becomes due or its wait for a permit times out.
     fn next_deadline(&self) -> Option<Instant> {
         let permits = self.awaiting_permit.iter().map(|placement| placement.deadline);
         let pods = self.queue.next_due().filter(|_| self.can_schedule());
@@ -187,56 +188,56 @@ impl Scheduler {
         self.deps.tasks.spawn(name, task);
     }
 
-    /// Pauses when the lease is lost. After acquiring it, scheduling starts once `settled` has completed and the informers
-    /// have caught up.
-    fn lease_changed(&mut self, settled: impl Future<Output = ()> + Send + 'static) {
-        let held = self.deps.lease.holdings().epoch(0);
-        if std::mem::replace(&mut self.held, held) == held {
+    /// Pauses when the lease is lost. After acquiring it, scheduling starts once `prior_writes` has completed and the
+    /// informers have caught up.
+    fn on_lease_changed(&mut self, prior_writes: impl Future<Output = ()> + Send + 'static) {
+        let lease_epoch = self.deps.lease.holdings().epoch(0);
+        if std::mem::replace(&mut self.lease_epoch, lease_epoch) == lease_epoch {
             return;
         }
-        if self.leading.take().is_some() {
+        if self.leader_epoch.take().is_some() {
             tracing::info!("lost the leader lease; pausing scheduling");
             self.cache.forget_all();
             self.check_permits();
         }
-        if let Some(epoch) = held {
+        if let Some(epoch) = lease_epoch {
             tracing::info!(epoch, "acquired the leader lease; waiting for informers to sync");
-            let (informers, reports) = (self.informers.clone(), self.reports.clone());
+            let (informers, results_tx) = (self.informers.clone(), self.results_tx.clone());
             self.spawn("informer-sync", async move {
-                settled.await;
+                prior_writes.await;
                 informers.refresh().await;
-                let _ = reports.send(Report::Synced(epoch)).await;
+                let _ = results_tx.send(TaskResult::Synced(epoch)).await;
             });
         }
     }
 
-    /// The fence for writes about a Pod. `None` if the lease was lost, even if it has been acquired again: a decision of one
-    /// epoch must not be written in another.
+    /// The fence for writes about a Pod. `None` if the lease was lost, even if it has been acquired again: a decision
+    /// of one epoch must not be written in another.
     fn fence(&self, pod: &SharedPod) -> Option<Fence> {
         let hold = self.deps.lease.enter("")?;
-        (Some(hold.epoch()) == self.leading).then(|| hold.fence("scheduler", &pod.key().to_string()))
+        (Some(hold.epoch()) == self.leader_epoch).then(|| hold.fence("scheduler", &pod.key().to_string()))
     }
 
-    fn report(&mut self, report: Report) {
-        match report {
-            Report::Synced(epoch) => {
-                if self.held == Some(epoch) {
+    fn on_task_result(&mut self, result: TaskResult) {
+        match result {
+            TaskResult::Synced(epoch) => {
+                if self.lease_epoch == Some(epoch) {
                     tracing::info!(epoch, "started scheduling");
-                    self.leading = Some(epoch);
+                    self.leader_epoch = Some(epoch);
                 }
             }
-            Report::PreBound(placement, result) => self.pre_bound(placement, result),
-            Report::Bound(placement, result) => self.bound(*placement, result),
+            TaskResult::PreBound(placement, result) => self.on_pre_bound(placement, result),
+            TaskResult::Bound(placement, result) => self.on_bound(*placement, result),
         }
     }
 
     fn schedule_next(&mut self) {
-        let Some(waiting) = self.queue.pop(Instant::now()) else { return };
-        if waiting.pod.is_terminating() {
-            self.queue.done(waiting.pod.uid());
+        let Some(queued) = self.queue.pop(Instant::now()) else { return };
+        if queued.pod.is_terminating() {
+            self.queue.done(queued.pod.uid());
             return;
         }
-        self.attempt(waiting);
+        self.attempt(queued);
     }
 
     fn evict_idle(&mut self) {

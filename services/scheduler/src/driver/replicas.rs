@@ -27,8 +27,8 @@ fn selector_of(service: &Service) -> impl Iterator<Item = (&String, &String)> {
     service.spec.iter().flat_map(|spec| spec.selector.iter().flatten())
 }
 
-/// The selector of a pod's replicas; empty where it has none.
-pub(super) fn of(pod: &PodInfo, informers: &Informers) -> Selector {
+/// The selector of a Pod's sibling replicas; empty if it has none.
+pub(super) fn selector_for(pod: &PodInfo, informers: &Informers) -> Selector {
     let mut labels: BTreeMap<String, String> = BTreeMap::new();
     let services = informers.services.store();
     for service in
@@ -53,7 +53,7 @@ fn with_controller(
     informers: &Informers,
 ) -> Selector {
     let key = ObjectKey::new(pod.namespace(), &owner.name);
-    let own = match (owner.api_version.as_str(), owner.kind.as_str()) {
+    let controller_selector = match (owner.api_version.as_str(), owner.kind.as_str()) {
         ("v1", "ReplicationController") => {
             let controller = informers.replication_controllers.store().get(&key);
             labels.extend(controller.and_then(|c| c.spec.as_ref()?.selector.clone()).unwrap_or_default());
@@ -70,8 +70,8 @@ fn with_controller(
         _ => None,
     };
     let services = Selector::from_map(&labels);
-    match own {
-        Some(own) => services.and(own.requirements().to_vec()),
+    match controller_selector {
+        Some(controller_selector) => services.and(controller_selector.requirements().to_vec()),
         None => services,
     }
 }

@@ -35,8 +35,8 @@ impl Reason {
 impl Scheduler {
     /// Reports a failed attempt and evicts its victims, without waiting for the writes.
     pub(super) fn report_failure(&self, pod: &SharedPod, reason: Reason, message: String, victims: Option<Victims>) {
-        let what = ("FailedScheduling", "Scheduling");
-        self.recorder.event(pod.pod.as_ref(), None, EventType::Warning, what, truncate_note(&message));
+        let reason_and_action = ("FailedScheduling", "Scheduling");
+        self.recorder.event(pod.pod.as_ref(), None, EventType::Warning, reason_and_action, truncate_note(&message));
         let nominated = victims.as_ref().map(|victims| victims.node.clone());
         let patch = status_patch(pod, reason, &message, nominated.as_deref(), self.deps.clock.now());
         if patch.is_none() && victims.is_none() {
@@ -65,9 +65,9 @@ impl Scheduler {
                 if deleted.is_ok() {
                     metrics::counter!("scheduler_preemption_victims_total").increment(1);
                     let text = format!("Preempted by pod {} on node {}", pod.uid(), victim.node_name());
-                    let what = ("Preempted", "Preempting");
+                    let reason_and_action = ("Preempted", "Preempting");
                     let preemptor = Some(reference(pod.pod.as_ref()));
-                    recorder.event(&victim.stub(), preemptor, EventType::Normal, what, text);
+                    recorder.event(&victim.stub(), preemptor, EventType::Normal, reason_and_action, text);
                 }
                 warn_on_error(&victim, "failed to delete preemption victim", deleted.map(|_| ()));
             }
@@ -77,9 +77,9 @@ impl Scheduler {
     }
 }
 
-fn warn_on_error(pod: &SharedPod, what: &str, result: Result<(), Error>) {
+fn warn_on_error(pod: &SharedPod, message: &str, result: Result<(), Error>) {
     match result {
-        Err(error) if !error.is_not_found() => tracing::warn!(pod = %pod.key(), "{what}: {error}"),
+        Err(error) if !error.is_not_found() => tracing::warn!(pod = %pod.key(), "{message}: {error}"),
         _ => {}
     }
 }
@@ -144,15 +144,15 @@ fn condition<'p>(pod: &'p SharedPod, name: &str) -> Option<&'p PodCondition> {
 }
 
 fn truncate_note(message: &str) -> String {
-    const ENDING: &str = " ...";
+    const ELLIPSIS: &str = " ...";
     if message.len() <= MAX_NOTE_LENGTH {
         return message.to_owned();
     }
-    let mut end = MAX_NOTE_LENGTH - ENDING.len();
+    let mut end = MAX_NOTE_LENGTH - ELLIPSIS.len();
     while !message.is_char_boundary(end) {
         end -= 1;
     }
-    format!("{}{ENDING}", &message[..end])
+    format!("{}{ELLIPSIS}", &message[..end])
 }
 
 #[cfg(test)]
@@ -163,8 +163,8 @@ mod tests {
     #[test]
     fn a_condition_is_written_once() {
         let now: Timestamp = "2026-01-02T03:04:05Z".parse().unwrap();
-        let fresh = pod("p").set(&["metadata", "generation"], 1.into());
-        let patch = status_patch(&fresh.info(), Reason::Unschedulable, "why", None, now).unwrap();
+        let unreported = pod("p").set(&["metadata", "generation"], 1.into());
+        let patch = status_patch(&unreported.info(), Reason::Unschedulable, "why", None, now).unwrap();
         let condition = &patch["status"]["conditions"][0];
         assert_eq!(condition["lastTransitionTime"], "2026-01-02T03:04:05Z");
         assert_eq!(condition["observedGeneration"], 1);
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn long_messages_are_truncated() {
         assert_eq!(truncate_note("short"), "short");
-        let cut = truncate_note(&"é".repeat(1000));
-        assert!(cut.len() <= MAX_NOTE_LENGTH && cut.ends_with(" ..."));
+        let truncated = truncate_note(&"é".repeat(1000));
+        assert!(truncated.len() <= MAX_NOTE_LENGTH && truncated.ends_with(" ..."));
     }
 }

@@ -3,11 +3,11 @@
 use futures::stream::{self, BoxStream, StreamExt as _};
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass, VolumeAttachment};
-use trireme_client::{Change, Client, Informer, Kept, Tasks, Wakes};
+use trireme_client::{Cacheable, Change, Client, Informer, Tasks, Triggers};
 
 use crate::hints::StorageEvent;
 
-type Events = BoxStream<'static, (StorageEvent, Wakes)>;
+type Events = BoxStream<'static, (StorageEvent, Triggers)>;
 
 #[derive(Debug, Clone)]
 pub(super) struct StorageInformers {
@@ -47,7 +47,7 @@ impl StorageInformers {
 
     /// Subscribes to all events, each with its cause.
     pub(super) fn events(&self) -> Events {
-        let all = [
+        let streams = [
             tagged(&self.claims, StorageEvent::Claim),
             tagged(&self.volumes, StorageEvent::Volume),
             tagged(&self.classes, StorageEvent::Class),
@@ -56,11 +56,11 @@ impl StorageInformers {
             tagged(&self.capacities, StorageEvent::Capacity),
             tagged(&self.attachments, StorageEvent::Attachment),
         ];
-        // `select_all` may yield while events are waiting, and the actor would take that for having caught up.
-        all.into_iter().fold(stream::empty().boxed(), |merged, next| stream::select(merged, next).boxed())
+        // `select_all` may yield while events are waiting, and the actor would mistake that for having caught up.
+        streams.into_iter().fold(stream::empty().boxed(), |merged, next| stream::select(merged, next).boxed())
     }
 }
 
-fn tagged<K: Kept>(informer: &Informer<K>, tag: fn(Change<K>) -> StorageEvent) -> Events {
+fn tagged<K: Cacheable>(informer: &Informer<K>, tag: fn(Change<K>) -> StorageEvent) -> Events {
     informer.subscribe().into_stream().map(move |event| (tag(event.change), event.cause.into())).boxed()
 }

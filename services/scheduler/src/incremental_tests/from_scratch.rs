@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 use trireme_machinery::labels::Selector;
 
 use super::random::ZONE;
-use crate::framework::{Check, Filter, MAX_SCORE, Prepared, Rate, Rejection, SchedulingInput, Score};
+use crate::framework::{Check, Filter, MAX_SCORE, Prepared, Rejection, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::affinity::PodTerm;
 use crate::model::{HOSTNAME, NodeInfo, PodInfo, selector, taints};
@@ -59,14 +59,14 @@ impl Score for FromScratch {
         "FromScratch"
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         let (spread, affinity) = (Attempt(input).spread_scores(feasible), Attempt(input).affinity_scores(feasible));
         let sums = feasible.iter().enumerate().map(|(at, node)| (node.name(), spread[at] + affinity[at]));
         Some(Box::new(Scores(sums.collect())))
     }
 }
 
-impl Rate for Scores<'_> {
+impl Scorer for Scores<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         self.0.iter().find(|(name, _)| *name == node.name()).unwrap().1
     }
@@ -85,13 +85,13 @@ fn share_domain(term: &PodTerm, a: &NodeInfo, b: &NodeInfo) -> bool {
 }
 
 impl<'a> Attempt<'a> {
-    fn own_constraints(self) -> &'a [TopologySpreadConstraint] {
+    fn explicit_constraints(self) -> &'a [TopologySpreadConstraint] {
         self.0.pod.spec().unwrap().topology_spread_constraints.as_deref().unwrap_or_default()
     }
 
     fn constraints(self, when: &str) -> Vec<Spread> {
-        let wanted = self.own_constraints().iter().filter(|constraint| constraint.when_unsatisfiable == when);
-        wanted.map(|constraint| (constraint.clone(), selector(constraint.label_selector.as_ref()))).collect()
+        let matching = self.explicit_constraints().iter().filter(|constraint| constraint.when_unsatisfiable == when);
+        matching.map(|constraint| (constraint.clone(), selector(constraint.label_selector.as_ref()))).collect()
     }
 
     fn eligible(self, (constraint, _): &Spread, required: &[Spread]) -> Vec<&'a NodeInfo> {
@@ -107,8 +107,8 @@ impl<'a> Attempt<'a> {
 
     /// The matching Pods on those of `nodes` that are in the domain of `node`.
     fn count(self, spread @ (_, selector): &Spread, nodes: &[&NodeInfo], node: &NodeInfo) -> i64 {
-        let near = nodes.iter().filter(|other| domain(other, spread) == domain(node, spread));
-        let pods = near.flat_map(|other| other.pods()).filter(|pod| pod.namespace() == self.0.pod.namespace());
+        let same_domain = nodes.iter().filter(|other| domain(other, spread) == domain(node, spread));
+        let pods = same_domain.flat_map(|other| other.pods()).filter(|pod| pod.namespace() == self.0.pod.namespace());
         pods.filter(|pod| !pod.is_terminating() && !selector.is_empty() && selector.matches(pod.labels())).count()
             as i64
     }
@@ -133,23 +133,24 @@ impl<'a> Attempt<'a> {
     }
 
     fn spread_scores(self, feasible: &[&NodeInfo]) -> Vec<i64> {
-        let own = self.constraints("ScheduleAnyway");
+        let explicit = self.constraints("ScheduleAnyway");
         let defaults = [(HOSTNAME, 3), (ZONE, 5)].map(|(key, max_skew)| {
             let constraint = TopologySpreadConstraint { topology_key: key.to_owned(), max_skew, ..Default::default() };
             (constraint, self.0.replicas.clone())
         });
-        let uses_defaults = self.own_constraints().is_empty() && !self.0.replicas.is_empty();
-        let soft = if uses_defaults { &defaults[..] } else { &own };
-        let scored: Vec<_> = feasible.iter().filter(|node| !soft.is_empty() && has_keys(node, &own)).collect();
+        let uses_defaults = self.explicit_constraints().is_empty() && !self.0.replicas.is_empty();
+        let soft = if uses_defaults { &defaults[..] } else { &explicit };
+        let scored: Vec<_> = feasible.iter().filter(|node| !soft.is_empty() && has_keys(node, &explicit)).collect();
         let cost = |node: &NodeInfo| {
-            let one = |spread @ (constraint, _): &Spread| {
-                let nodes = if constraint.topology_key == HOSTNAME { vec![node] } else { self.eligible(spread, &own) };
+            let constraint_cost = |spread @ (constraint, _): &Spread| {
+                let nodes =
+                    if constraint.topology_key == HOSTNAME { vec![node] } else { self.eligible(spread, &explicit) };
                 let domains: BTreeSet<_> = scored.iter().map(|other| domain(other, spread)).collect();
                 let weight = ((domains.len() + 2) as f64).ln();
                 self.count(spread, &nodes, node) as f64 * weight + f64::from(constraint.max_skew - 1)
             };
             let labelled = soft.iter().filter(|(constraint, _)| node.label(&constraint.topology_key).is_some());
-            labelled.map(one).sum::<f64>().round() as i64
+            labelled.map(constraint_cost).sum::<f64>().round() as i64
         };
         let costs = || scored.iter().map(|node| cost(node));
         let (min, max) = (costs().min().unwrap_or(0), costs().max().unwrap_or(0));
@@ -161,7 +162,7 @@ impl<'a> Attempt<'a> {
         feasible.iter().map(score).collect()
     }
 
-    fn placed(self) -> impl Iterator<Item = (&'a NodeInfo, &'a PodInfo)> {
+    fn placed_pods(self) -> impl Iterator<Item = (&'a NodeInfo, &'a PodInfo)> {
         self.0.snapshot.nodes().iter().flat_map(|node| node.pods().iter().map(move |pod| (&**node, &**pod)))
     }
 
@@ -169,19 +170,19 @@ impl<'a> Attempt<'a> {
         let SchedulingInput { pod, snapshot, .. } = self.0;
         let required = &pod.pod_affinity.required;
         let matches_all = |other: &PodInfo| required.iter().all(|term| term.matches(other, snapshot));
-        let hosts: Vec<_> = self.placed().filter(|(_, other)| matches_all(other)).map(|(host, _)| host).collect();
-        let is_near = required.iter().all(|term| hosts.iter().any(|host| share_domain(term, host, node)));
+        let hosts: Vec<_> = self.placed_pods().filter(|(_, other)| matches_all(other)).map(|(host, _)| host).collect();
+        let is_colocated = required.iter().all(|term| hosts.iter().any(|host| share_domain(term, host, node)));
         let is_first =
             |term: &PodTerm| term.domain(node).is_some() && hosts.iter().all(|host| term.domain(host).is_none());
-        let repels = |owner: &PodInfo, target: &PodInfo, host: &NodeInfo| {
+        let excludes = |owner: &PodInfo, target: &PodInfo, host: &NodeInfo| {
             let mut terms = owner.pod_affinity.required_anti.iter();
             terms.any(|term| share_domain(term, host, node) && term.matches(target, snapshot))
         };
-        if !(is_near || matches_all(pod) && required.iter().all(is_first)) {
+        if !(is_colocated || matches_all(pod) && required.iter().all(is_first)) {
             Err(Rejection::unresolvable("node(s) didn't match pod affinity rules"))
-        } else if self.placed().any(|(host, other)| repels(pod, other, host)) {
+        } else if self.placed_pods().any(|(host, other)| excludes(pod, other, host)) {
             Err(Rejection::preemptible("node(s) didn't match pod anti-affinity rules"))
-        } else if self.placed().any(|(host, other)| repels(other, pod, host)) {
+        } else if self.placed_pods().any(|(host, other)| excludes(other, pod, host)) {
             Err(Rejection::preemptible("node(s) didn't satisfy existing pods anti-affinity rules"))
         } else {
             Ok(())
@@ -190,7 +191,7 @@ impl<'a> Attempt<'a> {
 
     fn affinity_scores(self, feasible: &[&NodeInfo]) -> Vec<i64> {
         let SchedulingInput { pod, snapshot, .. } = self.0;
-        let between = |node: &NodeInfo, host: &NodeInfo, other: &PodInfo| {
+        let pair_score = |node: &NodeInfo, host: &NodeInfo, other: &PodInfo| {
             let applies = |term, target| share_domain(term, host, node) && PodTerm::matches(term, target, snapshot);
             let mut sum = other.pod_affinity.required.iter().filter(|term| applies(term, pod)).count() as i64;
             for (owner, target) in [(pod, other), (other, pod)] {
@@ -201,7 +202,7 @@ impl<'a> Attempt<'a> {
             }
             sum
         };
-        let sum = |node: &&NodeInfo| self.placed().map(|(host, other)| between(node, host, other)).sum();
+        let sum = |node: &&NodeInfo| self.placed_pods().map(|(host, other)| pair_score(node, host, other)).sum();
         let sums: Vec<i64> = feasible.iter().map(sum).collect();
         let (min, max) = (*sums.iter().min().unwrap(), *sums.iter().max().unwrap());
         sums.iter().map(|sum| (MAX_SCORE as f64 * ((sum - min) as f64 / (max - min).max(1) as f64)) as i64).collect()

@@ -1,5 +1,5 @@
-//! Property tests: whatever happens to a long-lived cache, its incremental counts and reused results equal those that
-//! are computed from scratch.
+//! Property tests: after any sequence of changes to a long-lived cache, its incremental counts and reused results equal
+//! those computed from scratch.
 
 mod from_scratch;
 mod random;
@@ -25,8 +25,8 @@ use random::{NAMESPACES, NODES, pick};
 const SEEDS: u64 = 12;
 const STEPS: usize = 150;
 
-/// A cache, and a plain record of what it was given.
-struct World {
+/// A cache, and a separate record of the objects that were put into it.
+struct Simulation {
     rng: StdRng,
     cache: Cache,
     equivalence: EquivalenceCache,
@@ -39,10 +39,10 @@ struct World {
     namespaces: BTreeMap<String, LabelMap>,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
-        let mut world = Self {
+        let mut sim = Self {
             templates: (0..6).map(|_| random::template(&mut rng)).collect(),
             rng,
             cache: Cache::default(),
@@ -52,8 +52,8 @@ impl World {
             nominated: BTreeMap::new(),
             namespaces: BTreeMap::new(),
         };
-        NODES.iter().for_each(|name| world.set_node(name));
-        world
+        NODES.iter().for_each(|name| sim.set_node(name));
+        sim
     }
 
     fn set_node(&mut self, name: &str) {
@@ -64,7 +64,7 @@ impl World {
 
     /// A Pod as the informer would decode it.
     fn pod(&mut self, name: &str, node: &str) -> Arc<PodInfo> {
-        let template = pick(&mut self.rng, &self.templates).named(name).on(node);
+        let template = pick(&mut self.rng, &self.templates).with_name(name).on(node);
         let is_terminating = !node.is_empty() && self.rng.random_ratio(1, 8);
         let pod = if is_terminating { template.terminating() } else { template };
         serde_json::from_value::<SlimPod>(pod.json()).unwrap().0
@@ -123,7 +123,10 @@ impl World {
         let placed: Vec<_> = self.pods.values().chain(nominated).collect();
         let rebuild = |cached: &Arc<NodeInfo>| {
             let mut node = NodeInfo::new(self.nodes[cached.name()].clone());
-            placed.iter().filter(|(_, on)| on == cached.name()).for_each(|(pod, _)| node.add_pod(pod.clone()));
+            placed
+                .iter()
+                .filter(|(_, node_name)| node_name == cached.name())
+                .for_each(|(pod, _)| node.add_pod(pod.clone()));
             Arc::new(node)
         };
         let nodes: Vec<_> = self.cache.snapshot().nodes().iter().map(rebuild).collect();
@@ -148,12 +151,12 @@ impl World {
 }
 
 /// Runs `check` after every random change.
-fn after_each_change(mut check: impl FnMut(&mut World, &str)) {
+fn after_each_change(mut check: impl FnMut(&mut Simulation, &str)) {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
+        let mut sim = Simulation::new(seed);
         for step in 0..STEPS {
-            world.step();
-            check(&mut world, &format!("seed {seed}, step {step}"));
+            sim.step();
+            check(&mut sim, &format!("seed {seed}, step {step}"));
         }
     }
 }
@@ -174,10 +177,10 @@ fn outcome(
 fn feasible_nodes_and_scores_equal_those_from_scratch() {
     let (profile, reference) = (Profile::default(), from_scratch::profile());
     let (mut scored, mut unschedulable) = (0, 0);
-    after_each_change(|world, at| {
-        world.attempt(|input, rebuilt, results, _| {
+    after_each_change(|sim, context| {
+        sim.attempt(|input, rebuilt, results, _| {
             let found = outcome(&profile, input, results);
-            assert_eq!(found, outcome(&reference, rebuilt, &mut NodeResults::default()), "{at}");
+            assert_eq!(found, outcome(&reference, rebuilt, &mut NodeResults::default()), "{context}");
             scored += usize::from(found.as_ref().is_ok_and(|nodes| nodes.len() > 1));
             unschedulable += usize::from(found.is_err());
         });
@@ -189,17 +192,17 @@ fn feasible_nodes_and_scores_equal_those_from_scratch() {
 fn discounting_victims_equals_removing_them() {
     let (profile, reference) = (Profile::default(), from_scratch::profile());
     let mut helped = 0;
-    after_each_change(|world, at| {
-        world.attempt(|input, rebuilt, _, rng| {
+    after_each_change(|sim, context| {
+        sim.attempt(|input, rebuilt, _, rng| {
             let state = CycleState::new(&profile, input).unwrap();
             for node in input.snapshot.nodes().iter().filter(|node| !node.pods().is_empty()) {
                 let victims: Vec<_> = node.pods().iter().filter(|_| rng.random_ratio(2, 3)).cloned().collect();
-                let mut without = NodeInfo::clone(node);
-                victims.iter().for_each(|victim| drop(without.remove_pod(victim.uid())));
-                let snapshot = &rebuilt.snapshot.with_node(without.clone());
+                let mut reduced = NodeInfo::clone(node);
+                victims.iter().for_each(|victim| drop(reduced.remove_pod(victim.uid())));
+                let snapshot = &rebuilt.snapshot.with_node(reduced.clone());
                 let expected = CycleState::new(&reference, SchedulingInput { snapshot, ..rebuilt }).unwrap();
-                let found = state.check_without(&without, &victims);
-                assert_eq!(found, expected.check_without(&without, &[]), "{at}, node {}", node.name());
+                let found = state.check_without(&reduced, &victims);
+                assert_eq!(found, expected.check_without(&reduced, &[]), "{context}, node {}", node.name());
                 helped += usize::from(found.is_ok() && state.check_without(node, &[]).is_err());
             }
         });
@@ -208,15 +211,15 @@ fn discounting_victims_equals_removing_them() {
 }
 
 #[test]
-fn nothing_is_left_once_the_pods_are_gone() {
-    let (profile, mut world) = (Profile::default(), World::new(0));
+fn indexes_are_empty_after_all_pods_are_removed() {
+    let (profile, mut sim) = (Profile::default(), Simulation::new(0));
     for _ in 0..STEPS {
-        world.step();
-        world.attempt(|input, _, results, _| drop(outcome(&profile, input, results)));
+        sim.step();
+        sim.attempt(|input, _, results, _| drop(outcome(&profile, input, results)));
     }
-    assert!(!world.cache.snapshot().has_empty_indexes() && !world.equivalence.is_empty());
-    world.pods.clone().keys().for_each(|name| world.remove_pod(name));
-    world.evict_idle();
-    world.evict_idle();
-    assert!(world.cache.snapshot().has_empty_indexes() && world.equivalence.is_empty());
+    assert!(!sim.cache.snapshot().has_empty_indexes() && !sim.equivalence.is_empty());
+    sim.pods.clone().keys().for_each(|name| sim.remove_pod(name));
+    sim.evict_idle();
+    sim.evict_idle();
+    assert!(sim.cache.snapshot().has_empty_indexes() && sim.equivalence.is_empty());
 }

@@ -21,8 +21,8 @@ pub(super) fn pick<T: Clone>(rng: &mut StdRng, choices: &[T]) -> T {
     choices[rng.random_range(0..choices.len())].clone()
 }
 
-/// Usually none, and otherwise one or two.
-fn few(rng: &mut StdRng, one_in: u32, mut create: impl FnMut(&mut StdRng) -> Value) -> Value {
+/// Generates one or two values with a probability of one in `one_in`, and otherwise none.
+fn up_to_two(rng: &mut StdRng, one_in: u32, mut create: impl FnMut(&mut StdRng) -> Value) -> Value {
     let count = if rng.random_ratio(1, one_in) { rng.random_range(1..=2) } else { 0 };
     (0..count).map(|_| create(rng)).collect()
 }
@@ -38,8 +38,8 @@ pub(super) fn node(rng: &mut StdRng, name: &str) -> Arc<Node> {
             node = node.label(key, pick(rng, values));
         }
     }
-    let taints = few(rng, 4, |rng| json!({"key": "k", "effect": pick(rng, &["NoSchedule", "PreferNoSchedule"])}));
-    let images = few(rng, 2, |rng| json!({"names": [pick(rng, &["img:1", "img:2"])], "sizeBytes": 900 << 20}));
+    let taints = up_to_two(rng, 4, |rng| json!({"key": "k", "effect": pick(rng, &["NoSchedule", "PreferNoSchedule"])}));
+    let images = up_to_two(rng, 2, |rng| json!({"names": [pick(rng, &["img:1", "img:2"])], "sizeBytes": 900 << 20}));
     node.set(&["spec", "taints"], taints).set(&["status", "images"], images).build()
 }
 
@@ -48,9 +48,9 @@ pub(super) fn template(rng: &mut StdRng) -> PodBuilder {
     let rack = |rng: &mut StdRng| json!({"matchExpressions": [{"key": "rack", "operator": "In", "values": [pick(rng, &["1", "2"])]}]});
     let weighted = |rng: &mut StdRng| json!({"weight": pick(rng, &[1, 10]), "podAffinityTerm": term(rng)});
     let mut affinity = json!({
-        "nodeAffinity": {PREFERRED: few(rng, 6, |rng| json!({"weight": 5, "preference": rack(rng)}))},
-        "podAffinity": {REQUIRED: few(rng, 5, term), PREFERRED: few(rng, 4, weighted)},
-        "podAntiAffinity": {REQUIRED: few(rng, 5, term), PREFERRED: few(rng, 4, weighted)},
+        "nodeAffinity": {PREFERRED: up_to_two(rng, 6, |rng| json!({"weight": 5, "preference": rack(rng)}))},
+        "podAffinity": {REQUIRED: up_to_two(rng, 5, term), PREFERRED: up_to_two(rng, 4, weighted)},
+        "podAntiAffinity": {REQUIRED: up_to_two(rng, 5, term), PREFERRED: up_to_two(rng, 4, weighted)},
     });
     if rng.random_ratio(1, 6) {
         affinity["nodeAffinity"][REQUIRED] = json!({"nodeSelectorTerms": [rack(rng)]});
@@ -59,8 +59,8 @@ pub(super) fn template(rng: &mut StdRng) -> PodBuilder {
         .set(&["metadata", "namespace"], pick(rng, &NAMESPACES).into())
         .set(&["spec", "containers"], json!([container]))
         .set(&["spec", "affinity"], affinity)
-        .set(&["spec", "topologySpreadConstraints"], few(rng, 2, constraint))
-        .set(&["spec", "tolerations"], few(rng, 4, |_| json!({"key": "k", "operator": "Exists"})))
+        .set(&["spec", "topologySpreadConstraints"], up_to_two(rng, 2, constraint))
+        .set(&["spec", "tolerations"], up_to_two(rng, 4, |_| json!({"key": "k", "operator": "Exists"})))
         .label("app", pick(rng, &APPS))
         .label("tier", pick(rng, &["1", "2"]))
         .cpu(pick(rng, &["100m", "1"]))

@@ -57,9 +57,9 @@ pub struct PodTerm {
 /// What a placed Pod's term does to its topology domain, for the Pods that the term selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// They cannot run there.
+    /// The selected Pods cannot run in the domain.
     Exclude,
-    /// This weight is added to its score.
+    /// This weight is added to the domain's score.
     Score(i64),
 }
 
@@ -73,7 +73,7 @@ pub(crate) struct DeclaredTerm {
 // === impl NodeAffinity ===
 
 impl NodeAffinity {
-    pub(super) fn of(labels: Option<&LabelMap>, affinity: Option<&Affinity>) -> Self {
+    pub(super) fn new(labels: Option<&LabelMap>, affinity: Option<&Affinity>) -> Self {
         let node = affinity.and_then(|affinity| affinity.node_affinity.as_ref());
         let required = node
             .and_then(|node| node.required_during_scheduling_ignored_during_execution.as_ref())
@@ -106,18 +106,18 @@ impl NodeAffinity {
     /// The only nodes that can match, if every term selects by name.
     pub fn named_nodes(&self) -> Option<BTreeSet<String>> {
         let terms = self.required.as_ref().filter(|terms| !terms.is_empty())?;
-        let mut all = BTreeSet::new();
+        let mut names = BTreeSet::new();
         for term in terms {
-            all.extend(term.named()?);
+            names.extend(term.node_names()?);
         }
-        Some(all)
+        Some(names)
     }
 }
 
 // === impl NodeSelection ===
 
 impl NodeSelection {
-    pub(crate) fn of(pod: &PodInfo) -> Self {
+    pub(crate) fn from_pod(pod: &PodInfo) -> Self {
         let source = pod.spec().and_then(|spec| spec.affinity.as_ref()?.node_affinity.clone());
         Self { parsed: pod.node_affinity.clone(), source }
     }
@@ -136,26 +136,37 @@ impl PartialEq for NodeSelection {
 // === impl PodAffinity ===
 
 impl PodAffinity {
-    pub(super) fn of(affinity: Option<&Affinity>, namespace: &str) -> Self {
-        let near = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
-        let far = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
+    pub(super) fn new(affinity: Option<&Affinity>, namespace: &str) -> Self {
+        let pod_affinity = affinity.and_then(|affinity| affinity.pod_affinity.as_ref());
+        let anti_affinity = affinity.and_then(|affinity| affinity.pod_anti_affinity.as_ref());
         let terms = |list: Option<&Vec<PodAffinityTerm>>| {
-            list.into_iter().flatten().map(|term| PodTerm::of(term, namespace)).collect()
+            list.into_iter().flatten().map(|term| PodTerm::new(term, namespace)).collect()
         };
         let weighted = |list: Option<&Vec<WeightedPodAffinityTerm>>| {
             list.into_iter()
                 .flatten()
-                .map(|term| (i64::from(term.weight), PodTerm::of(&term.pod_affinity_term, namespace)))
+                .map(|term| (i64::from(term.weight), PodTerm::new(&term.pod_affinity_term, namespace)))
                 .collect()
         };
         Self {
-            required: terms(near.and_then(|near| near.required_during_scheduling_ignored_during_execution.as_ref())),
-            required_anti: terms(far.and_then(|far| far.required_during_scheduling_ignored_during_execution.as_ref())),
+            required: terms(
+                pod_affinity
+                    .and_then(|pod_affinity| pod_affinity.required_during_scheduling_ignored_during_execution.as_ref()),
+            ),
+            required_anti: terms(
+                anti_affinity.and_then(|anti_affinity| {
+                    anti_affinity.required_during_scheduling_ignored_during_execution.as_ref()
+                }),
+            ),
             preferred: weighted(
-                near.and_then(|near| near.preferred_during_scheduling_ignored_during_execution.as_ref()),
+                pod_affinity.and_then(|pod_affinity| {
+                    pod_affinity.preferred_during_scheduling_ignored_during_execution.as_ref()
+                }),
             ),
             preferred_anti: weighted(
-                far.and_then(|far| far.preferred_during_scheduling_ignored_during_execution.as_ref()),
+                anti_affinity.and_then(|anti_affinity| {
+                    anti_affinity.preferred_during_scheduling_ignored_during_execution.as_ref()
+                }),
             ),
         }
     }
@@ -172,8 +183,8 @@ impl PodAffinity {
 
     /// The preferred terms, with negative weights for anti-affinity.
     pub(crate) fn preferences(&self) -> impl Iterator<Item = (i64, &PodTerm)> {
-        let near = self.preferred.iter().map(|(weight, term)| (*weight, term));
-        near.chain(self.preferred_anti.iter().map(|(weight, term)| (-weight, term)))
+        let preferred = self.preferred.iter().map(|(weight, term)| (*weight, term));
+        preferred.chain(self.preferred_anti.iter().map(|(weight, term)| (-weight, term)))
     }
 
     /// All terms, with their effects on other Pods once this one is placed.
@@ -187,7 +198,7 @@ impl PodAffinity {
 // === impl DeclaredTerm ===
 
 impl DeclaredTerm {
-    pub(crate) fn is(&self, effect: Effect, term: &PodTerm) -> bool {
+    pub(crate) fn equals(&self, effect: Effect, term: &PodTerm) -> bool {
         self.effect == effect && self.term == *term
     }
 }
@@ -195,10 +206,10 @@ impl DeclaredTerm {
 // === impl PodTerm ===
 
 impl PodTerm {
-    fn of(term: &PodAffinityTerm, own_namespace: &str) -> Self {
+    fn new(term: &PodAffinityTerm, pod_namespace: &str) -> Self {
         let mut namespaces: BTreeSet<String> = term.namespaces.iter().flatten().cloned().collect();
         if namespaces.is_empty() && term.namespace_selector.is_none() {
-            namespaces.insert(own_namespace.to_owned());
+            namespaces.insert(pod_namespace.to_owned());
         }
         Self {
             topology_key: term.topology_key.clone(),

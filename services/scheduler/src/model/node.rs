@@ -100,20 +100,20 @@ impl NodeInfo {
         &self.pods
     }
 
-    /// The sum of their requests.
+    /// The sum of the Pods' requests.
     pub fn requested(&self) -> &Resources {
         &self.requested
     }
 
-    /// The same for scoring, with defaults for missing requests.
+    /// The sum of the Pods' requests for scoring, with defaults for missing requests.
     pub fn scoring_requested(&self) -> &Resources {
         &self.scoring_requested
     }
 
     /// Whether one of the host ports is in use.
-    pub fn takes_port(&self, wanted: &[HostPort]) -> bool {
-        !wanted.is_empty()
-            && self.pods.iter().flat_map(|pod| &pod.ports).any(|taken| wanted.iter().any(|port| port.conflicts(taken)))
+    pub fn has_port_conflict(&self, requested: &[HostPort]) -> bool {
+        !requested.is_empty()
+            && self.pods.iter().flat_map(|pod| &pod.ports).any(|used| requested.iter().any(|port| port.conflicts(used)))
     }
 
     /// Adds a Pod.
@@ -129,12 +129,22 @@ impl NodeInfo {
         self.remove_pod_where(|pod| pod.uid() == uid)
     }
 
-    pub(crate) fn remove_pod_where(&mut self, is_wanted: impl Fn(&Arc<PodInfo>) -> bool) -> Option<Arc<PodInfo>> {
-        let at = self.pods.iter().position(is_wanted)?;
+    pub(crate) fn remove_pod_where(&mut self, predicate: impl Fn(&Arc<PodInfo>) -> bool) -> Option<Arc<PodInfo>> {
+        let at = self.pods.iter().position(predicate)?;
         self.generation = next_generation();
         let pod = self.pods.remove(at);
         self.requested.sub(&pod.requests);
         self.scoring_requested.sub(&pod.scoring_requests);
         Some(pod)
+    }
+}
+
+// === Deprecated aliases ===
+
+impl NodeInfo {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `has_port_conflict`")]
+    pub fn takes_port(&self, requested: &[HostPort]) -> bool {
+        self.has_port_conflict(requested)
     }
 }

@@ -1,4 +1,4 @@
-//! A pod, and what scheduling needs of it.
+//! A Pod with the derived values that scheduling needs.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::LabelMap;
 use super::affinity::{NodeAffinity, PodAffinity};
 use super::resources::{self, Resources};
 
-/// A pod, and what scheduling needs of it.
+/// A Pod with the derived values that scheduling needs.
 #[derive(Debug, Clone)]
 pub struct PodInfo {
     /// The Pod. The informer's copy lacks the fields from which the others here are computed, and is empty once the
@@ -19,7 +19,7 @@ pub struct PodInfo {
     pub pod: Arc<Pod>,
     /// Its resource requests.
     pub requests: Resources,
-    /// The same for scoring, with defaults for missing requests.
+    /// Its requests for scoring, with defaults for missing requests.
     pub scoring_requests: Resources,
     /// Its host ports.
     pub ports: Vec<HostPort>,
@@ -74,18 +74,18 @@ pub struct HostPort {
 impl PodInfo {
     /// Computes the derived values.
     pub fn new(pod: Arc<Pod>) -> Self {
-        static NOTHING: std::sync::LazyLock<PodSpec> = std::sync::LazyLock::new(PodSpec::default);
-        let spec = pod.spec.as_ref().unwrap_or(&NOTHING);
+        static EMPTY_SPEC: std::sync::LazyLock<PodSpec> = std::sync::LazyLock::new(PodSpec::default);
+        let spec = pod.spec.as_ref().unwrap_or(&EMPTY_SPEC);
         let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
         Self {
             requests: resources::requests(spec),
             scoring_requests: resources::requests_for_scoring(spec),
             ports: host_ports(spec),
-            node_affinity: NodeAffinity::of(spec.node_selector.as_ref(), spec.affinity.as_ref()),
-            pod_affinity: PodAffinity::of(spec.affinity.as_ref(), namespace),
+            node_affinity: NodeAffinity::new(spec.node_selector.as_ref(), spec.affinity.as_ref()),
+            pod_affinity: PodAffinity::new(spec.affinity.as_ref(), namespace),
             images: images(spec),
             claims: claims(spec, &ObjectKey::of(&pod.metadata)),
-            summary: Summary::of(&pod, spec),
+            summary: Summary::new(&pod, spec),
             pod,
         }
     }
@@ -196,7 +196,7 @@ impl PodInfo {
 // === impl Summary ===
 
 impl Summary {
-    fn of(pod: &Pod, spec: &PodSpec) -> Self {
+    fn new(pod: &Pod, spec: &PodSpec) -> Self {
         let text = |field: &Option<String>| field.as_deref().unwrap_or_default().into();
         let (metadata, status) = (&pod.metadata, pod.status.as_ref());
         let started = status.and_then(|status| status.start_time.as_ref());
@@ -224,7 +224,7 @@ impl Summary {
 
 impl PodClaim {
     /// Why the Pod is unschedulable while the claim does not exist.
-    pub(crate) fn not_found(&self) -> String {
+    pub(crate) fn not_found_message(&self) -> String {
         let name = &self.key.name;
         if self.ephemeral {
             format!("waiting for ephemeral volume controller to create the persistentvolumeclaim {name:?}")
@@ -260,17 +260,17 @@ fn images(spec: &PodSpec) -> Vec<String> {
 impl HostPort {
     /// Whether the two cannot be used on the same node.
     pub fn conflicts(&self, other: &Self) -> bool {
-        const ALL: &str = "0.0.0.0";
+        const WILDCARD: &str = "0.0.0.0";
         self.port == other.port
             && self.protocol == other.protocol
-            && (self.address == other.address || self.address == ALL || other.address == ALL)
+            && (self.address == other.address || self.address == WILDCARD || other.address == WILDCARD)
     }
 }
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
     let sidecars =
         spec.init_containers.iter().flatten().filter(|container| container.restart_policy.as_deref() == Some("Always"));
-    let or = |value: &Option<String>, default: &str| {
+    let or_default = |value: &Option<String>, default: &str| {
         value.clone().filter(|value| !value.is_empty()).unwrap_or_else(|| default.to_owned())
     };
     spec.containers
@@ -279,7 +279,11 @@ fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
         .flat_map(|container| container.ports.iter().flatten())
         .filter_map(|port| {
             let number = port.host_port.filter(|number| *number > 0)?;
-            Some(HostPort { address: or(&port.host_ip, "0.0.0.0"), protocol: or(&port.protocol, "TCP"), port: number })
+            Some(HostPort {
+                address: or_default(&port.host_ip, "0.0.0.0"),
+                protocol: or_default(&port.protocol, "TCP"),
+                port: number,
+            })
         })
         .collect()
 }

@@ -11,7 +11,7 @@ const DEFAULT_MILLI_CPU: i64 = 100;
 /// The memory request that scoring assumes for a container without one.
 const DEFAULT_MEMORY: i64 = 200 << 20;
 
-type List = BTreeMap<String, Quantity>;
+type ResourceList = BTreeMap<String, Quantity>;
 
 /// Amounts of resources.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct Resources {
 
 impl Resources {
     /// Parses a resource list. `pods` is left out, since it is counted separately.
-    pub fn of(list: Option<&List>) -> Self {
+    pub fn of(list: Option<&ResourceList>) -> Self {
         let mut resources = Self::default();
         for (name, text) in list.into_iter().flatten() {
             let Ok(amount) = quantity::Quantity::parse(&text.0) else { continue };
@@ -77,27 +77,27 @@ impl Resources {
         self.memory = op(self.memory, other.memory);
         self.ephemeral_storage = op(self.ephemeral_storage, other.ephemeral_storage);
         for (name, amount) in &other.scalars {
-            let own = self.scalars.entry(name.clone()).or_default();
-            *own = op(*own, *amount);
+            let value = self.scalars.entry(name.clone()).or_default();
+            *value = op(*value, *amount);
         }
     }
 }
 
 /// A Pod's effective requests.
 pub fn requests(spec: &PodSpec) -> Resources {
-    effective(spec, |container| Resources::of(container_requests(container)))
+    effective_requests(spec, |container| Resources::of(container_requests(container)))
 }
 
 /// A Pod's requests for scoring, with defaults for containers without CPU or memory requests.
 pub fn requests_for_scoring(spec: &PodSpec) -> Resources {
-    effective(spec, |container| {
+    effective_requests(spec, |container| {
         let list = container_requests(container);
         let mut resources = Resources::of(list);
-        let named = |name: &str| list.is_some_and(|list| list.contains_key(name));
-        if !named("cpu") {
+        let has_request = |name: &str| list.is_some_and(|list| list.contains_key(name));
+        if !has_request("cpu") {
             resources.milli_cpu = DEFAULT_MILLI_CPU;
         }
-        if !named("memory") {
+        if !has_request("memory") {
             resources.memory = DEFAULT_MEMORY;
         }
         resources
@@ -105,41 +105,41 @@ pub fn requests_for_scoring(spec: &PodSpec) -> Resources {
 }
 
 /// The larger of the containers' sum and the init containers' peak, adjusted by the Pod's own fields.
-fn effective(spec: &PodSpec, of: impl Fn(&Container) -> Resources) -> Resources {
+fn effective_requests(spec: &PodSpec, requests_of: impl Fn(&Container) -> Resources) -> Resources {
     let mut total = Resources::default();
     for container in &spec.containers {
-        total.add(&of(container));
+        total.add(&requests_of(container));
     }
     let mut sidecars = Resources::default();
     let mut peak = Resources::default();
     for container in spec.init_containers.iter().flatten() {
-        let mut own = of(container);
+        let mut init_requests = requests_of(container);
         if container.restart_policy.as_deref() == Some("Always") {
-            total.add(&own);
-            sidecars.add(&own);
+            total.add(&init_requests);
+            sidecars.add(&init_requests);
             peak.raise_to(&sidecars);
         } else {
-            own.add(&sidecars);
-            peak.raise_to(&own);
+            init_requests.add(&sidecars);
+            peak.raise_to(&init_requests);
         }
     }
     total.raise_to(&peak);
     let pod_level = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     if let Some(list) = pod_level {
-        let named = Resources::of(Some(list));
+        let pod_requests = Resources::of(Some(list));
         if list.contains_key("cpu") {
-            total.milli_cpu = named.milli_cpu;
+            total.milli_cpu = pod_requests.milli_cpu;
         }
         if list.contains_key("memory") {
-            total.memory = named.memory;
+            total.memory = pod_requests.memory;
         }
-        total.scalars.extend(named.scalars);
+        total.scalars.extend(pod_requests.scalars);
     }
     total.add(&Resources::of(spec.overhead.as_ref()));
     total
 }
 
-fn container_requests(container: &Container) -> Option<&List> {
+fn container_requests(container: &Container) -> Option<&ResourceList> {
     container.resources.as_ref()?.requests.as_ref()
 }
 
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn containers_add_up_and_init_containers_peak() {
+    fn sums_containers_and_takes_the_init_container_peak() {
         let spec = spec(json!({
             "containers": [container("100m"), container("200m")],
             "initContainers": [container("1"),

@@ -1,15 +1,15 @@
-//! What the informers cache of Pods, nodes and ReplicaSets.
+//! The trimmed forms of Pods, nodes and ReplicaSets that the informers cache.
 //!
-//! k8s-openapi stores every optional struct inline, so even an empty Pod takes over 2 kB, and so does each container and
-//! volume. What scheduling needs is computed once, on decoding. A pending Pod then keeps only the fields that an attempt
-//! reads, and a bound Pod keeps none.
+//! k8s-openapi stores every optional struct inline, so even an empty Pod takes over 2 kB, and so does each container
+//! and volume. What scheduling needs is computed once, on decoding. A pending Pod then keeps only the fields that an
+//! attempt reads, and a bound Pod keeps none.
 
 use std::sync::{Arc, LazyLock};
 
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use k8s_openapi::api::core::v1::{Affinity, Node, NodeSpec, NodeStatus, Pod, PodSpec, PodStatus};
 use serde::Deserialize;
-use trireme_client::Kept;
+use trireme_client::Cacheable;
 use trireme_machinery::shard::Identity;
 
 use super::{PodInfo, wire};
@@ -36,7 +36,9 @@ impl From<wire::Pod> for SlimPod {
 
 fn pending_spec(spec: PodSpec) -> PodSpec {
     PodSpec {
-        affinity: spec.affinity.map(|all| Affinity { node_affinity: all.node_affinity, ..Affinity::default() }),
+        affinity: spec
+            .affinity
+            .map(|affinity| Affinity { node_affinity: affinity.node_affinity, ..Affinity::default() }),
         preemption_policy: spec.preemption_policy,
         scheduler_name: spec.scheduler_name,
         scheduling_gates: spec.scheduling_gates,
@@ -55,7 +57,7 @@ fn pending_status(status: PodStatus) -> PodStatus {
     }
 }
 
-impl Kept for SlimPod {
+impl Cacheable for SlimPod {
     fn identity(&self) -> Identity<'_> {
         Identity { namespace: self.0.namespace(), name: self.0.name(), uid: self.0.uid() }
     }

@@ -48,8 +48,8 @@ impl Storage {
     }
 
     pub(crate) fn attachments_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a Arc<VolumeAttachment>> {
-        let from = self.attachments.range((node.to_owned(), String::new())..);
-        from.take_while(move |((name, _), _)| name == node).map(|(_, attachment)| attachment)
+        let range = self.attachments.range((node.to_owned(), String::new())..);
+        range.take_while(move |((name, _), _)| name == node).map(|(_, attachment)| attachment)
     }
 
     /// Those of the Pod's claims that exist.
@@ -58,11 +58,11 @@ impl Storage {
     }
 
     pub(crate) fn volume_of(&self, claim: &PersistentVolumeClaim) -> Option<&Arc<PersistentVolume>> {
-        self.volumes.named(storage::volume_name(claim)?)
+        self.volumes.by_name(storage::volume_name(claim)?)
     }
 
     pub(crate) fn class_of(&self, claim: &PersistentVolumeClaim) -> Option<&Arc<StorageClass>> {
-        self.classes.named(storage::claim_class(claim))
+        self.classes.by_name(storage::claim_class(claim))
     }
 }
 
@@ -78,8 +78,8 @@ impl<K: Object> AssumeCache<K> {
         self.assumed.get(key).or_else(|| self.observed.get(key))
     }
 
-    /// A cluster-scoped object.
-    pub(crate) fn named(&self, name: &str) -> Option<&Arc<K>> {
+    /// Looks up a cluster-scoped object.
+    pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<K>> {
         self.get(&ObjectKey::cluster(name))
     }
 
@@ -87,7 +87,7 @@ impl<K: Object> AssumeCache<K> {
         self.observed.iter().map(|(key, observed)| self.assumed.get(key).unwrap_or(observed))
     }
 
-    /// `object` is a changed copy of the current version.
+    /// Assumes `object`, a modified copy of the current version.
     pub(crate) fn assume(&mut self, object: &Arc<K>) {
         self.assumed.insert(object.key(), object.clone());
     }

@@ -1,7 +1,7 @@
 //! The taints and tolerations of typed objects, by the rules that all components share.
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
-use trireme_client::placement::{taint as fact, tolerates};
+use trireme_client::placement::{taint as shared_taint, tolerates};
 
 /// The effect that only lowers a node's score.
 pub use trireme_machinery::placement::PREFER_NO_SCHEDULE as SOFT;
@@ -13,7 +13,7 @@ pub fn tolerated<'t>(taint: &Taint, tolerations: impl IntoIterator<Item = &'t To
 
 /// The first taint that blocks scheduling and is not tolerated.
 pub fn first_untolerated<'a>(taints: &'a [Taint], tolerations: &[Toleration]) -> Option<&'a Taint> {
-    taints.iter().filter(|taint| fact(taint).is_hard()).find(|taint| !tolerated(taint, tolerations))
+    taints.iter().filter(|taint| shared_taint(taint).is_hard()).find(|taint| !tolerated(taint, tolerations))
 }
 
 #[cfg(test)]

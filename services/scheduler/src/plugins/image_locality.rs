@@ -1,6 +1,6 @@
 //! ImageLocality: prefers nodes that already have the Pod's images.
 
-use crate::framework::{MAX_SCORE, Rate, SchedulingInput, Score};
+use crate::framework::{MAX_SCORE, SchedulingInput, Score, Scorer};
 use crate::model::NodeInfo;
 
 const MIB: i64 = 1 << 20;
@@ -26,19 +26,19 @@ impl Score for ImageLocality {
         true
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         let spread = input.snapshot.image_spread(input.pod);
-        (!spread.is_empty()).then(|| Box::new(Images { spread }) as Box<dyn Rate>)
+        (!spread.is_empty()).then(|| Box::new(Images { spread }) as Box<dyn Scorer>)
     }
 }
 
-impl Rate for Images {
+impl Scorer for Images {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let size =
             |(name, fraction): &(String, f64)| node.images.get(name).map_or(0, |size| (*size as f64 * fraction) as i64);
         let max_threshold = MAX_CONTAINER_THRESHOLD * self.spread.len().max(1) as i64;
-        let present = self.spread.iter().map(size).sum::<i64>().clamp(MIN_THRESHOLD, max_threshold);
-        MAX_SCORE * (present - MIN_THRESHOLD) / (max_threshold - MIN_THRESHOLD)
+        let total_size = self.spread.iter().map(size).sum::<i64>().clamp(MIN_THRESHOLD, max_threshold);
+        MAX_SCORE * (total_size - MIN_THRESHOLD) / (max_threshold - MIN_THRESHOLD)
     }
 }
 
@@ -48,14 +48,14 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, rate};
+    use crate::plugins::testing::{cluster, run_score};
     use crate::testing::{node, pod};
 
     #[test]
     fn the_node_that_has_the_image_scores_higher() {
         let images = json!([{"names": ["img:1"], "sizeBytes": 1_200_000_000}]);
         let snapshot = cluster(vec![node("a"), node("b").set(&["status", "images"], images)], vec![]);
-        let scores = rate(&ImageLocality, &pod("p").info(), &snapshot, &Selector::everything()).unwrap();
+        let scores = run_score(&ImageLocality, &pod("p").info(), &snapshot, &Selector::everything()).unwrap();
         assert_eq!(scores[0], 0);
         assert!(scores[1] > 50, "{scores:?}");
     }

@@ -38,8 +38,8 @@ impl std::fmt::Debug for Profile {
 }
 
 impl Profile {
-    /// Whether the event may make a Pod schedulable that these plugins rejected. If no plugin rejected it, the cluster had
-    /// no nodes.
+    /// Whether the event may make a Pod schedulable that these plugins rejected. If no plugin rejected it, the cluster
+    /// had no nodes.
     pub fn helps(&self, plugins: &BTreeSet<&'static str>, pod: &PodInfo, event: &ClusterEvent) -> bool {
         if plugins.is_empty() {
             return event.is_new_node();
@@ -115,11 +115,16 @@ mod testing {
     }
 
     /// The normalised scores of each node.
-    pub(crate) fn rate(score: &dyn Score, pod: &PodInfo, snapshot: &Snapshot, replicas: &Selector) -> Option<Vec<i64>> {
+    pub(crate) fn run_score(
+        score: &dyn Score,
+        pod: &PodInfo,
+        snapshot: &Snapshot,
+        replicas: &Selector,
+    ) -> Option<Vec<i64>> {
         let nodes: Vec<&NodeInfo> = snapshot.nodes().iter().map(Arc::as_ref).collect();
-        let rate = score.prepare(SchedulingInput { pod, snapshot, replicas }, &nodes)?;
-        let mut scores: Vec<i64> = nodes.iter().map(|node| rate.rate(node)).collect();
-        rate.normalize(&nodes, &mut scores);
+        let scorer = score.prepare(SchedulingInput { pod, snapshot, replicas }, &nodes)?;
+        let mut scores: Vec<i64> = nodes.iter().map(|node| scorer.rate(node)).collect();
+        scorer.normalize(&nodes, &mut scores);
         Some(scores)
     }
 }

@@ -1,6 +1,6 @@
 //! NodeAffinity: filters and scores nodes by the Pod's node selector and node affinity.
 
-use crate::framework::{Check, Filter, Prepared, Rate, Rejection, SchedulingInput, Score, normalize_to_max};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput, Score, Scorer, normalize_to_max};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, affinity};
 
@@ -60,13 +60,13 @@ impl Score for NodeAffinity {
         true
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         let affinity = &input.pod.node_affinity;
-        (!affinity.preferred.is_empty()).then(|| Box::new(Preferred(affinity)) as Box<dyn Rate>)
+        (!affinity.preferred.is_empty()).then(|| Box::new(Preferred(affinity)) as Box<dyn Scorer>)
     }
 }
 
-impl Rate for Preferred<'_> {
+impl Scorer for Preferred<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         self.0
             .preferred
@@ -87,7 +87,7 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, rate, run_filter};
+    use crate::plugins::testing::{cluster, run_filter, run_score};
     use crate::testing::{PodBuilder, node, pod};
 
     fn requiring(terms: Value) -> PodBuilder {
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn labels_and_terms_decide() {
+    fn filters_by_node_selector_and_required_terms() {
         assert_eq!(fits(pod("p")), [true, true]);
         assert_eq!(fits(pod("p").set(&["spec", "nodeSelector"], json!({"disk": "ssd"}))), [true, false]);
         let expression = |key: &str, operator: &str, values: Value| json!([{"matchExpressions": [{"key": key, "operator": operator, "values": values}]}]);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn preferences_add_up() {
+    fn scores_by_preferred_term_weights() {
         let term = |weight: i64, value: &str| {
             json!({"weight": weight, "preference": {"matchExpressions": [
             {"key": "zone", "operator": "In", "values": [value]}]}})
@@ -125,7 +125,7 @@ mod tests {
             json!([term(1, "x"), term(4, "y")]),
         );
         let snapshot = cluster(vec![node("a").label("zone", "x"), node("b").label("zone", "y"), node("c")], vec![]);
-        let scores = rate(&NodeAffinity, &preferring.info(), &snapshot, &Selector::everything());
+        let scores = run_score(&NodeAffinity, &preferring.info(), &snapshot, &Selector::everything());
         assert_eq!(scores, Some(vec![25, 100, 0]));
     }
 }

@@ -7,7 +7,7 @@ use crate::model::{NodeInfo, PodInfo};
 /// Rejects all nodes but the one that the Pod names.
 pub(crate) struct NodeName;
 
-struct Named<'a>(&'a str);
+struct RequestedNode<'a>(&'a str);
 
 impl Filter for NodeName {
     fn name(&self) -> &'static str {
@@ -21,7 +21,7 @@ impl Filter for NodeName {
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         match input.pod.node_name() {
             "" => Prepared::Skip,
-            name => Prepared::Check(Box::new(Named(name))),
+            name => Prepared::Check(Box::new(RequestedNode(name))),
         }
     }
 
@@ -30,7 +30,7 @@ impl Filter for NodeName {
     }
 }
 
-impl Check for Named<'_> {
+impl Check for RequestedNode<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if node.name() == self.0 {
             return Ok(());

@@ -28,8 +28,8 @@ impl Filter for NodePorts {
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         match event {
-            ClusterEvent::PodGone { pod: gone, .. } => {
-                gone.ports.iter().any(|freed| pod.ports.iter().any(|wanted| wanted.conflicts(freed)))
+            ClusterEvent::PodGone { pod: deleted, .. } => {
+                deleted.ports.iter().any(|freed| pod.ports.iter().any(|requested| requested.conflicts(freed)))
             }
             other => other.is_new_node(),
         }
@@ -38,7 +38,7 @@ impl Filter for NodePorts {
 
 impl Check for RequestedPorts<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        if node.takes_port(self.0) {
+        if node.has_port_conflict(self.0) {
             return Err(Rejection::preemptible("node(s) didn't have free ports for the requested pod ports"));
         }
         Ok(())
@@ -55,17 +55,17 @@ mod tests {
 
     #[test]
     fn ports_conflict_only_if_address_protocol_and_number_match() {
-        let taken = json!({"containerPort": 80, "hostPort": 8080, "hostIP": "10.0.0.1"});
-        let snapshot = cluster(vec![node("a")], vec![pod("q").port(taken).on("a")]);
-        for (wanted, free) in [
+        let used = json!({"containerPort": 80, "hostPort": 8080, "hostIP": "10.0.0.1"});
+        let snapshot = cluster(vec![node("a")], vec![pod("q").port(used).on("a")]);
+        for (requested, free) in [
             (json!({"containerPort": 1, "hostPort": 8080}), false),
             (json!({"containerPort": 1, "hostPort": 8080, "hostIP": "10.0.0.2"}), true),
             (json!({"containerPort": 1, "hostPort": 8080, "protocol": "UDP"}), true),
             (json!({"containerPort": 1, "hostPort": 8081}), true),
             (json!({"containerPort": 8080}), true),
         ] {
-            let results = run_filter(&NodePorts, &pod("p").port(wanted.clone()).info(), &snapshot);
-            assert_eq!(results[0].is_ok(), free, "{wanted}");
+            let results = run_filter(&NodePorts, &pod("p").port(requested.clone()).info(), &snapshot);
+            assert_eq!(results[0].is_ok(), free, "{requested}");
         }
     }
 }

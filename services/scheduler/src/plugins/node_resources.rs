@@ -1,7 +1,7 @@
 //! NodeResourcesFit rejects nodes without enough free resources and prefers the least allocated.
 //! NodeResourcesBalancedAllocation prefers nodes whose CPU and memory are used evenly.
 
-use crate::framework::{Check, Filter, MAX_SCORE, Prepared, Rate, Rejection, SchedulingInput, Score};
+use crate::framework::{Check, Filter, MAX_SCORE, Prepared, Rejection, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, Resources, taints};
 
@@ -33,7 +33,7 @@ impl Filter for Fit {
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         match event {
             ClusterEvent::PodGone { node, .. } => node.as_ref().is_none_or(|node| fits_empty_node(pod, node)),
-            ClusterEvent::PodChanged { old, new } => requests_less(&pod.requests, &old.requests, &new.requests),
+            ClusterEvent::PodChanged { old, new } => has_decreased(&pod.requests, &old.requests, &new.requests),
             ClusterEvent::PodItself { old, new } => old.requests != new.requests,
             ClusterEvent::Node { old, new } => {
                 FitCheck(&pod.requests).check(new).is_ok()
@@ -52,7 +52,7 @@ fn fits_empty_node(pod: &PodInfo, node: &NodeInfo) -> bool {
 }
 
 /// Whether a Pod has lowered its request for a resource that another needs.
-fn requests_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
+fn has_decreased(needed: &Resources, old: &Resources, new: &Resources) -> bool {
     (needed.milli_cpu > 0 && old.milli_cpu > new.milli_cpu)
         || (needed.memory > 0 && old.memory > new.memory)
         || (needed.ephemeral_storage > 0 && old.ephemeral_storage > new.ephemeral_storage)
@@ -61,7 +61,7 @@ fn requests_less(needed: &Resources, old: &Resources, new: &Resources) -> bool {
 
 /// Whether a node's allocatable has grown for a resource that a Pod needs.
 fn allocatable_grew(needed: &Resources, old: &NodeInfo, new: &NodeInfo) -> bool {
-    new.allowed_pods > old.allowed_pods || requests_less(needed, &new.allocatable, &old.allocatable)
+    new.allowed_pods > old.allowed_pods || has_decreased(needed, &new.allocatable, &old.allocatable)
 }
 
 impl Check for FitCheck<'_> {
@@ -72,17 +72,22 @@ impl Check for FitCheck<'_> {
             reasons.push("Too many pods".to_owned());
         }
         let (allocatable, used) = (&node.allocatable, node.requested());
-        let mut need = |name: &str, requested: i64, allocatable: i64, used: i64| {
+        let mut check_resource = |name: &str, requested: i64, allocatable: i64, used: i64| {
             if requested > 0 && requested > allocatable - used {
                 reasons.push(format!("Insufficient {name}"));
                 preemptible &= requested <= allocatable;
             }
         };
-        need("cpu", self.0.milli_cpu, allocatable.milli_cpu, used.milli_cpu);
-        need("memory", self.0.memory, allocatable.memory, used.memory);
-        need("ephemeral-storage", self.0.ephemeral_storage, allocatable.ephemeral_storage, used.ephemeral_storage);
+        check_resource("cpu", self.0.milli_cpu, allocatable.milli_cpu, used.milli_cpu);
+        check_resource("memory", self.0.memory, allocatable.memory, used.memory);
+        check_resource(
+            "ephemeral-storage",
+            self.0.ephemeral_storage,
+            allocatable.ephemeral_storage,
+            used.ephemeral_storage,
+        );
         for (name, requested) in &self.0.scalars {
-            need(name, *requested, allocatable.scalar(name), used.scalar(name));
+            check_resource(name, *requested, allocatable.scalar(name), used.scalar(name));
         }
         if reasons.is_empty() { Ok(()) } else { Err(Rejection { reasons, preemptible }) }
     }
@@ -97,15 +102,15 @@ impl Score for Fit {
         true
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         Some(Box::new(LeastAllocated(&input.pod.scoring_requests)))
     }
 }
 
-impl Rate for LeastAllocated<'_> {
+impl Scorer for LeastAllocated<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let used = node.scoring_requested();
-        let free = |allocatable: i64, used: i64, requested: i64| {
+        let free_score = |allocatable: i64, used: i64, requested: i64| {
             (allocatable != 0).then(|| {
                 if used + requested > allocatable {
                     0
@@ -115,8 +120,8 @@ impl Rate for LeastAllocated<'_> {
             })
         };
         let shares = [
-            free(node.allocatable.milli_cpu, used.milli_cpu, self.0.milli_cpu),
-            free(node.allocatable.memory, used.memory, self.0.memory),
+            free_score(node.allocatable.milli_cpu, used.milli_cpu, self.0.milli_cpu),
+            free_score(node.allocatable.memory, used.memory, self.0.memory),
         ];
         match shares {
             [Some(cpu), Some(memory)] => (cpu + memory) / 2,
@@ -134,18 +139,18 @@ impl Score for BalancedAllocation {
         true
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         let requested = &input.pod.requests;
-        (requested.milli_cpu != 0 || requested.memory != 0).then(|| Box::new(Balanced(requested)) as Box<dyn Rate>)
+        (requested.milli_cpu != 0 || requested.memory != 0).then(|| Box::new(Balanced(requested)) as Box<dyn Scorer>)
     }
 }
 
-impl Rate for Balanced<'_> {
+impl Scorer for Balanced<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let used = node.requested();
-        let with = balance_score(node, used.milli_cpu + self.0.milli_cpu, used.memory + self.0.memory);
-        let without = balance_score(node, used.milli_cpu, used.memory);
-        MAX_SCORE / 2 + (MAX_SCORE / 2 + with - without) / 2
+        let with_pod = balance_score(node, used.milli_cpu + self.0.milli_cpu, used.memory + self.0.memory);
+        let without_pod = balance_score(node, used.milli_cpu, used.memory);
+        MAX_SCORE / 2 + (MAX_SCORE / 2 + with_pod - without_pod) / 2
     }
 }
 
@@ -165,7 +170,7 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, rate, run_filter};
+    use crate::plugins::testing::{cluster, run_filter, run_score};
     use crate::testing::{node, pod};
 
     #[test]
@@ -198,27 +203,31 @@ mod tests {
     fn less_allocated_and_more_balanced_nodes_score_higher() {
         let everything = Selector::everything();
         let snapshot = cluster(vec![node("a"), node("b")], vec![pod("x").cpu("2").memory("4Gi").on("a")]);
-        assert_eq!(rate(&Fit, &pod("p").cpu("1").memory("2Gi").info(), &snapshot, &everything), Some(vec![25, 75]));
+        assert_eq!(
+            run_score(&Fit, &pod("p").cpu("1").memory("2Gi").info(), &snapshot, &everything),
+            Some(vec![25, 75])
+        );
         // A container without requests is scored as 200 MiB and 100 millicores.
-        assert_eq!(rate(&Fit, &pod("p").info(), &snapshot, &everything), Some(vec![47, 97]));
+        assert_eq!(run_score(&Fit, &pod("p").info(), &snapshot, &everything), Some(vec![47, 97]));
         let snapshot =
             cluster(vec![node("a"), node("b")], vec![pod("x").cpu("3").on("a"), pod("y").memory("6Gi").on("b")]);
-        let scores = rate(&BalancedAllocation, &pod("p").cpu("1").info(), &snapshot, &everything).unwrap();
+        let scores = run_score(&BalancedAllocation, &pod("p").cpu("1").info(), &snapshot, &everything).unwrap();
         assert!(scores[1] > scores[0], "{scores:?}");
-        assert_eq!(rate(&BalancedAllocation, &pod("p").info(), &snapshot, &everything), None);
+        assert_eq!(run_score(&BalancedAllocation, &pod("p").info(), &snapshot, &everything), None);
     }
 
     #[test]
     fn node_growth_and_pod_deletion_requeue() {
-        let waiting = pod("p").cpu("2").info();
-        let at = |cpu: &str| std::sync::Arc::new(NodeInfo::new(node("a").size(cpu, "1Gi").build()));
-        let grew = |old: &str, new: &str| ClusterEvent::Node { old: Some(at(old)), new: at(new) };
-        assert!(Fit.helps(&waiting, &grew("1", "2")));
-        assert!(!Fit.helps(&waiting, &grew("2", "2")));
-        assert!(!Fit.helps(&waiting, &grew("1", "1500m")));
+        let pending = pod("p").cpu("2").info();
+        let node_with_cpu = |cpu: &str| std::sync::Arc::new(NodeInfo::new(node("a").size(cpu, "1Gi").build()));
+        let resized =
+            |old: &str, new: &str| ClusterEvent::Node { old: Some(node_with_cpu(old)), new: node_with_cpu(new) };
+        assert!(Fit.helps(&pending, &resized("1", "2")));
+        assert!(!Fit.helps(&pending, &resized("2", "2")));
+        assert!(!Fit.helps(&pending, &resized("1", "1500m")));
         let deleted = |node| ClusterEvent::PodGone { pod: pod("q").on("a").info(), node };
-        assert!(Fit.helps(&waiting, &deleted(None)));
-        assert!(Fit.helps(&waiting, &deleted(Some(at("2")))));
-        assert!(!Fit.helps(&waiting, &deleted(Some(at("1")))));
+        assert!(Fit.helps(&pending, &deleted(None)));
+        assert!(Fit.helps(&pending, &deleted(Some(node_with_cpu("2")))));
+        assert!(!Fit.helps(&pending, &deleted(Some(node_with_cpu("1")))));
     }
 }

@@ -1,4 +1,4 @@
-//! NodeUnschedulable: a cordoned node takes only pods that tolerate it.
+//! NodeUnschedulable: a cordoned node accepts only pods that tolerate it.
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 
@@ -6,10 +6,10 @@ use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, taints};
 
-/// A cordoned node takes only pods that tolerate it.
+/// A cordoned node accepts only pods that tolerate it.
 pub(crate) struct NodeUnschedulable;
 
-struct Cordoned;
+struct CordonCheck;
 
 fn tolerates_cordon(tolerations: &[Toleration]) -> bool {
     let taint = Taint {
@@ -30,7 +30,7 @@ impl Filter for NodeUnschedulable {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-        if tolerates_cordon(input.pod.tolerations()) { Prepared::Skip } else { Prepared::Check(Box::new(Cordoned)) }
+        if tolerates_cordon(input.pod.tolerations()) { Prepared::Skip } else { Prepared::Check(Box::new(CordonCheck)) }
     }
 
     fn helps(&self, _: &PodInfo, event: &ClusterEvent) -> bool {
@@ -44,7 +44,7 @@ impl Filter for NodeUnschedulable {
     }
 }
 
-impl Check for Cordoned {
+impl Check for CordonCheck {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         if node.is_unschedulable() { Err(Rejection::unresolvable("node(s) were unschedulable")) } else { Ok(()) }
     }

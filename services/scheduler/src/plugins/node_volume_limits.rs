@@ -1,5 +1,5 @@
-//! NodeVolumeLimits: a node takes no more volumes of a CSI driver than its CSINode allows. A driver that the CSINode does
-//! not list has no limit, and blocks scheduling only if its CSIDriver asks for that.
+//! NodeVolumeLimits: a node gets no more volumes of a CSI driver than its CSINode allows. A driver that the CSINode
+//! does not list has no limit, and blocks scheduling only if its CSIDriver requires it.
 
 use std::collections::BTreeSet;
 
@@ -57,7 +57,7 @@ impl Filter for NodeVolumeLimits {
 
 impl Check for RequestedVolumes<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
-        let csi_node = self.storage.csi_nodes.named(node.name());
+        let csi_node = self.storage.csi_nodes.by_name(node.name());
         let drivers: BTreeSet<&str> = self.volumes.iter().map(|volume| volume.driver).collect();
         for name in drivers {
             let installed = csi_node.and_then(|node| node.spec.drivers.iter().find(|driver| driver.name == name));
@@ -75,16 +75,16 @@ impl Check for RequestedVolumes<'_> {
 
 impl RequestedVolumes<'_> {
     fn is_required(&self, driver: &str) -> bool {
-        let driver = self.storage.drivers.named(driver);
+        let driver = self.storage.drivers.by_name(driver);
         driver.is_some_and(|driver| driver.spec.prevent_pod_scheduling_if_missing == Some(true))
     }
 
-    /// Volumes that are still attached count even if their Pods are gone.
+    /// Volumes that are still attached count even if their Pods have been deleted.
     fn exceeds(&self, node: &NodeInfo, driver: &str, limit: usize) -> bool {
         let storage = self.storage;
         let used = node.pods().iter().flat_map(|pod| volumes_of(pod, storage));
         let attached = storage.attachments_on(node.name()).filter_map(|attachment| {
-            csi_volume(storage.volumes.named(attachment.spec.source.persistent_volume_name.as_deref()?)?)
+            csi_volume(storage.volumes.by_name(attachment.spec.source.persistent_volume_name.as_deref()?)?)
         });
         let present: BTreeSet<_> = used.chain(attached).filter(|volume| volume.driver == driver).collect();
         let new = self.volumes.iter().filter(|volume| volume.driver == driver && !present.contains(volume)).count();

@@ -2,16 +2,16 @@
 
 use k8s_openapi::api::core::v1::Toleration;
 
-use crate::framework::{Check, Filter, Prepared, Rate, Rejection, SchedulingInput, Score, normalize_to_max};
+use crate::framework::{Check, Filter, Prepared, Rejection, SchedulingInput, Score, Scorer, normalize_to_max};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo, taints};
 
 /// Filters and scores nodes by their taints.
 pub(crate) struct TaintToleration;
 
-struct Hard<'a>(&'a [Toleration]);
+struct TaintCheck<'a>(&'a [Toleration]);
 
-struct Soft<'a>(Vec<&'a Toleration>);
+struct TaintScorer<'a>(Vec<&'a Toleration>);
 
 impl Filter for TaintToleration {
     fn name(&self) -> &'static str {
@@ -23,7 +23,7 @@ impl Filter for TaintToleration {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-        Prepared::Check(Box::new(Hard(input.pod.tolerations())))
+        Prepared::Check(Box::new(TaintCheck(input.pod.tolerations())))
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
@@ -36,7 +36,7 @@ impl Filter for TaintToleration {
     }
 }
 
-impl Check for Hard<'_> {
+impl Check for TaintCheck<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         match taints::first_untolerated(node.taints(), self.0) {
             None => Ok(()),
@@ -54,15 +54,15 @@ impl Score for TaintToleration {
         true
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let about_soft = |toleration: &&Toleration| {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
+        let covers_soft_taints = |toleration: &&Toleration| {
             toleration.effect.as_deref().is_none_or(|effect| effect.is_empty() || effect == taints::SOFT)
         };
-        Some(Box::new(Soft(input.pod.tolerations().iter().filter(about_soft).collect())))
+        Some(Box::new(TaintScorer(input.pod.tolerations().iter().filter(covers_soft_taints).collect())))
     }
 }
 
-impl Rate for Soft<'_> {
+impl Scorer for TaintScorer<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let soft = node.taints().iter().filter(|taint| taint.effect == taints::SOFT);
         soft.filter(|taint| !taints::tolerated(taint, self.0.iter().copied())).count() as i64
@@ -79,7 +79,7 @@ mod tests {
     use trireme_machinery::labels::Selector;
 
     use super::*;
-    use crate::plugins::testing::{cluster, rate, run_filter};
+    use crate::plugins::testing::{cluster, run_filter, run_score};
     use crate::testing::{node, pod};
 
     #[test]
@@ -88,12 +88,18 @@ mod tests {
             vec![node("a").taint("k", "NoSchedule"), node("b").taint("k", "PreferNoSchedule"), node("c")],
             vec![],
         );
-        let plain = pod("p").info();
-        let results = run_filter(&TaintToleration, &plain, &snapshot);
+        let intolerant = pod("p").info();
+        let results = run_filter(&TaintToleration, &intolerant, &snapshot);
         assert_eq!(results, [Err(Rejection::unresolvable("node(s) had untolerated taint(s)")), Ok(()), Ok(())]);
-        assert_eq!(rate(&TaintToleration, &plain, &snapshot, &Selector::everything()), Some(vec![100, 0, 100]));
+        assert_eq!(
+            run_score(&TaintToleration, &intolerant, &snapshot, &Selector::everything()),
+            Some(vec![100, 0, 100])
+        );
         let tolerant = pod("p").set(&["spec", "tolerations"], json!([{"key": "k", "operator": "Exists"}])).info();
         assert!(run_filter(&TaintToleration, &tolerant, &snapshot).iter().all(Result::is_ok));
-        assert_eq!(rate(&TaintToleration, &tolerant, &snapshot, &Selector::everything()), Some(vec![100, 100, 100]));
+        assert_eq!(
+            run_score(&TaintToleration, &tolerant, &snapshot, &Selector::everything()),
+            Some(vec![100, 100, 100])
+        );
     }
 }

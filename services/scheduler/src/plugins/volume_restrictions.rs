@@ -11,8 +11,8 @@ use crate::model::{NodeInfo, PodInfo};
 
 pub(crate) struct VolumeRestrictions;
 
-/// Rejects every node. Unlike a refusal, that lets preemption evict the Pod that uses the claim.
-struct InUse<'a> {
+/// Rejects every node. Unlike a PreFilter rejection, this lets preemption evict the Pod that uses the claim.
+struct ClaimsInUse<'a> {
     /// The claims, each with the number of Pods that use it.
     claims: Vec<(&'a ObjectKey, usize)>,
 }
@@ -24,21 +24,21 @@ impl Filter for VolumeRestrictions {
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
         let mut claims = Vec::new();
-        for used in input.pod.claims.iter().filter(|used| !used.ephemeral) {
-            let Some(claim) = input.snapshot.storage().claims.get(&used.key) else {
-                return Prepared::Refuse(used.not_found());
+        for pod_claim in input.pod.claims.iter().filter(|pod_claim| !pod_claim.ephemeral) {
+            let Some(claim) = input.snapshot.storage().claims.get(&pod_claim.key) else {
+                return Prepared::Refuse(pod_claim.not_found_message());
             };
-            let users = if is_exclusive(claim) { input.snapshot.claim_users(&used.key) } else { 0 };
+            let users = if is_exclusive(claim) { input.snapshot.claim_users(&pod_claim.key) } else { 0 };
             if users > 0 {
-                claims.push((&used.key, users));
+                claims.push((&pod_claim.key, users));
             }
         }
-        if claims.is_empty() { Prepared::Skip } else { Prepared::Check(Box::new(InUse { claims })) }
+        if claims.is_empty() { Prepared::Skip } else { Prepared::Check(Box::new(ClaimsInUse { claims })) }
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         match event {
-            ClusterEvent::PodGone { pod: gone, .. } => gone.claims.iter().any(|freed| pod.uses_claim(&freed.key)),
+            ClusterEvent::PodGone { pod: deleted, .. } => deleted.claims.iter().any(|freed| pod.uses_claim(&freed.key)),
             other => matches!(other, ClusterEvent::NodeGone(_)),
         }
     }
@@ -52,7 +52,7 @@ fn is_exclusive(claim: &PersistentVolumeClaim) -> bool {
     claim.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten()).any(|mode| mode == "ReadWriteOncePod")
 }
 
-impl Check for InUse<'_> {
+impl Check for ClaimsInUse<'_> {
     fn check(&self, _: &NodeInfo) -> Result<(), Rejection> {
         Err(Rejection::preemptible(
             "node(s) unavailable due to PersistentVolumeClaim with ReadWriteOncePod access mode already in-use by another pod",

@@ -8,7 +8,7 @@ use crate::model::{NodeInfo, PodInfo};
 
 const ZONE: &str = "topology.kubernetes.io/zone";
 const REGION: &str = "topology.kubernetes.io/region";
-/// Each label, with the one that stands in for it on a node.
+/// Each volume label, with the node label to fall back to.
 const LABELS: [(&str, &str); 4] = [
     (ZONE, ZONE),
     (REGION, REGION),
@@ -34,7 +34,7 @@ impl Filter for VolumeZone {
         let storage = input.snapshot.storage();
         let mut topologies = Vec::new();
         for name in storage.claims_of(input.pod).filter_map(|claim| storage::volume_name(claim)) {
-            let Some(volume) = storage.volumes.named(name) else {
+            let Some(volume) = storage.volumes.by_name(name) else {
                 return Prepared::Refuse(format!("persistentvolume {name:?} not found"));
             };
             topologies.extend(LABELS.into_iter().filter_map(|(label, fallback)| {
@@ -61,8 +61,8 @@ impl Check for Vec<Topology<'_>> {
         // Nodes without any of the labels belong to a cluster with a single zone.
         let is_zoned = LABELS.iter().any(|(label, _)| node.label(label).is_some());
         let admits = |topology: &Topology<'_>| {
-            let own = node.label(topology.label).or_else(|| node.label(topology.fallback));
-            own.is_some_and(|own| topology.values.split("__").any(|value| value == own))
+            let node_value = node.label(topology.label).or_else(|| node.label(topology.fallback));
+            node_value.is_some_and(|node_value| topology.values.split("__").any(|value| value == node_value))
         };
         if is_zoned && !self.iter().all(admits) {
             return Err(Rejection::unresolvable("node(s) had no available volume zone"));

@@ -1,9 +1,9 @@
 //! The scheduling queue.
 //!
-//! A Pod is *active* (ordered by priority, then by age), *backing off* after a failed attempt (from 1 s, doubling to at most
-//! 10 s), *parked* (Kubernetes' unschedulable pool), or *gated*. A cluster event requeues the parked Pods that it may help,
-//! and after five minutes a parked Pod is retried anyway. A requeued Pod that is still backing off is tried early when no
-//! Pod is active, unless its last attempt ended in an error.
+//! A Pod is *active* (ordered by priority, then by age), *backing off* after a failed attempt (from 1 s, doubling to at
+//! most 10 s), *parked* (Kubernetes' unschedulable pool), or *gated*. A cluster event requeues the parked Pods that it
+//! may help, and after five minutes a parked Pod is retried anyway. A requeued Pod that is still backing off is tried
+//! early when no Pod is active, unless its last attempt ended in an error.
 //!
 //! The queue is pure: the time is an argument, and nothing here blocks.
 
@@ -14,18 +14,18 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use trireme_client::backoff::exponential;
-use trireme_client::{Wakes, wake::Reacted};
+use trireme_client::{Triggers, trigger::HandledIntents};
 
 use crate::model::PodInfo;
 
 /// Pods whose backoff ends within the same window are ordered by priority.
-const WINDOW: Duration = Duration::from_secs(1);
+const BACKOFF_WINDOW: Duration = Duration::from_secs(1);
 /// The initial backoff.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
 /// The maximum backoff.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
 /// A parked Pod is retried after this time even without an event.
-const MAX_PARKED: Duration = Duration::from_secs(300);
+const MAX_PARKED_TIME: Duration = Duration::from_secs(300);
 
 /// A queued Pod.
 #[derive(Debug, Clone)]
@@ -37,15 +37,15 @@ pub struct QueuedPod {
     /// When it was first queued.
     pub since: Instant,
     /// The trace contexts of the events that queued it.
-    pub wakes: Wakes,
+    pub wakes: Triggers,
     /// The intents that earlier attempts have already been traced under.
-    pub reacted: Reacted,
+    pub reacted: HandledIntents,
     /// The plugins that rejected it in the last attempt.
     plugins: BTreeSet<&'static str>,
     /// Consecutive failed attempts, which determine the backoff.
     failures: u32,
     last_attempt: Option<Instant>,
-    queued: Instant,
+    queued_at: Instant,
 }
 
 /// The former name of [`QueuedPod`].
@@ -60,24 +60,24 @@ type TimeKey = (Instant, Reverse<i32>, u64);
 enum Location {
     Active(ActiveKey),
     Backoff(TimeKey),
-    /// Backing off and never tried early: after an error, or after [`Queue::look_again`].
+    /// Backing off and never tried early: after an error, or after [`Queue::retry_after_backoff`].
     Errored(TimeKey),
     Parked(TimeKey),
     Gated,
 }
 
-/// What has happened to a Pod since it was popped.
+/// The state of a Pod since it was popped.
 #[derive(Debug)]
-enum SincePopped {
-    Nothing,
+enum InFlight {
+    Unchanged,
     Changed(Arc<PodInfo>),
     /// It was deleted or bound, or is terminating, so it is not requeued.
-    Gone,
+    Removed,
 }
 
 #[derive(Debug)]
 struct Entry {
-    waiting: QueuedPod,
+    queued: QueuedPod,
     location: Location,
 }
 
@@ -92,7 +92,7 @@ pub struct Queue {
     /// Ordered by when they were parked.
     parked: BTreeMap<TimeKey, String>,
     /// Pods that were popped and are neither requeued nor done.
-    in_flight: HashMap<String, SincePopped>,
+    in_flight: HashMap<String, InFlight>,
     sequence: u64,
     /// The origin of the backoff windows.
     origin: Option<Instant>,
@@ -102,35 +102,36 @@ pub struct Queue {
 
 impl QueuedPod {
     /// A newly queued Pod.
-    pub fn new(pod: Arc<PodInfo>, wakes: Wakes, now: Instant) -> Self {
+    pub fn new(pod: Arc<PodInfo>, triggers: Triggers, now: Instant) -> Self {
         Self {
             pod,
             attempts: 0,
             since: now,
-            wakes,
-            reacted: Reacted::default(),
+            wakes: triggers,
+            reacted: HandledIntents::default(),
             plugins: BTreeSet::new(),
             failures: 0,
             last_attempt: None,
-            queued: now,
+            queued_at: now,
         }
     }
 
     /// When the backoff after its last attempt ends.
     fn backoff_end(&self) -> Option<Instant> {
-        let wait = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures.checked_sub(1)?);
-        Some(self.last_attempt? + wait)
+        let backoff = exponential(INITIAL_BACKOFF, MAX_BACKOFF, self.failures.checked_sub(1)?);
+        Some(self.last_attempt? + backoff)
     }
 }
 
 // === impl Queue ===
 
 impl Queue {
-    /// Adds or updates an unbound Pod. `helps` decides, from the plugins that rejected it, whether an update requeues it.
+    /// Adds or updates an unbound Pod. `helps` decides, from the plugins that rejected it, whether an update requeues
+    /// it.
     pub fn set(
         &mut self,
         pod: Arc<PodInfo>,
-        wakes: Wakes,
+        triggers: Triggers,
         now: Instant,
         helps: impl FnOnce(&BTreeSet<&'static str>, &Arc<PodInfo>, &Arc<PodInfo>) -> bool,
     ) {
@@ -139,78 +140,78 @@ impl Queue {
             return;
         }
         let Some(mut entry) = self.take(&uid) else {
-            let waiting = QueuedPod::new(pod, wakes, now);
-            self.put(waiting);
+            let queued = QueuedPod::new(pod, triggers, now);
+            self.enqueue(queued);
             return;
         };
-        let old = std::mem::replace(&mut entry.waiting.pod, pod);
-        let new = entry.waiting.pod.clone();
+        let old = std::mem::replace(&mut entry.queued.pod, pod);
+        let new = entry.queued.pod.clone();
         match entry.location {
             Location::Gated => {
-                entry.waiting.wakes = wakes;
-                entry.waiting.queued = now;
-                self.put(entry.waiting);
+                entry.queued.wakes = triggers;
+                entry.queued.queued_at = now;
+                self.enqueue(entry.queued);
             }
-            Location::Parked(_) if helps(&entry.waiting.plugins, &old, &new) => {
-                entry.waiting.wakes.merge(wakes);
-                self.wake(entry.waiting, now);
+            Location::Parked(_) if helps(&entry.queued.plugins, &old, &new) => {
+                entry.queued.wakes.merge(triggers);
+                self.requeue(entry.queued, now);
             }
             location => {
                 if matches!(location, Location::Active(_)) {
-                    entry.waiting.wakes.merge(wakes);
+                    entry.queued.wakes.merge(triggers);
                 }
-                self.insert(entry.waiting, location);
+                self.insert(entry.queued, location);
             }
         }
     }
 
     /// Records a new version of a popped Pod, to be used if it is requeued. Returns false if the Pod is not in flight.
     pub fn changed_in_flight(&mut self, pod: &Arc<PodInfo>) -> bool {
-        let Some(since_popped) = self.in_flight.get_mut(pod.uid()) else { return false };
-        *since_popped = SincePopped::Changed(pod.clone());
+        let Some(state) = self.in_flight.get_mut(pod.uid()) else { return false };
+        *state = InFlight::Changed(pod.clone());
         true
     }
 
     /// Removes a Pod that was deleted or bound, or is terminating. If it is in flight, it will not be requeued.
     pub fn remove(&mut self, uid: &str) {
         self.take(uid);
-        if let Some(since_popped) = self.in_flight.get_mut(uid) {
-            *since_popped = SincePopped::Gone;
+        if let Some(state) = self.in_flight.get_mut(uid) {
+            *state = InFlight::Removed;
         }
     }
 
     /// Takes the next Pod. The caller must follow up with [`Queue::failed`], [`Queue::errored`] or [`Queue::done`].
     pub fn pop(&mut self, now: Instant) -> Option<QueuedPod> {
-        self.release(now);
+        self.flush_due(now);
         let uid = self.active.values().next().or_else(|| self.backoff.values().next())?.clone();
-        let mut waiting = self.take(&uid)?.waiting;
-        waiting.attempts += 1;
-        waiting.last_attempt = Some(now);
-        self.in_flight.insert(uid, SincePopped::Nothing);
-        Some(waiting)
+        let mut queued = self.take(&uid)?.queued;
+        queued.attempts += 1;
+        queued.last_attempt = Some(now);
+        self.in_flight.insert(uid, InFlight::Unchanged);
+        Some(queued)
     }
 
     /// Parks an unschedulable Pod until an event helps one of the plugins that rejected it.
-    pub fn failed(&mut self, waiting: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
-        let Some(mut waiting) = self.finish_attempt(waiting) else { return };
-        waiting.failures += 1;
-        waiting.plugins = plugins;
-        if waiting.pod.is_gated() {
-            self.put(waiting);
+    pub fn failed(&mut self, queued: QueuedPod, plugins: BTreeSet<&'static str>, now: Instant) {
+        let Some(mut queued) = self.finish_attempt(queued) else { return };
+        queued.failures += 1;
+        queued.plugins = plugins;
+        if queued.pod.is_gated() {
+            self.enqueue(queued);
         } else {
-            let key = (now, Reverse(waiting.pod.priority()), self.next_sequence());
-            self.insert(waiting, Location::Parked(key));
+            let key = (now, Reverse(queued.pod.priority()), self.next_sequence());
+            self.insert(queued, Location::Parked(key));
         }
     }
 
     /// Requeues a Pod with backoff after an error. Returns its latest version, or `None` if it was removed.
-    pub fn errored(&mut self, waiting: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
-        let mut waiting = self.finish_attempt(waiting)?;
-        waiting.failures += 1;
-        waiting.plugins.clear();
-        let pod = waiting.pod.clone();
-        let key = self.time_key(&waiting, now);
-        self.insert(waiting, Location::Errored(key));
+    pub fn errored(&mut self, queued: QueuedPod, now: Instant) -> Option<Arc<PodInfo>> {
+        let mut queued = self.finish_attempt(queued)?;
+        queued.failures += 1;
+        queued.plugins.clear();
+        let pod = queued.pod.clone();
+        let key = self.time_key(&queued, now);
+        self.insert(queued, Location::Errored(key));
         Some(pod)
     }
 
@@ -220,32 +221,37 @@ impl Queue {
     }
 
     /// Requeues the unschedulable Pods that an event may help.
-    pub fn happened(&mut self, wakes: &Wakes, now: Instant, helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool) {
-        let is_helped = |waiting: &QueuedPod| helps(&waiting.plugins, &waiting.pod);
+    pub fn requeue_on_event(
+        &mut self,
+        triggers: &Triggers,
+        now: Instant,
+        helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
+    ) {
+        let is_helped = |queued: &QueuedPod| helps(&queued.plugins, &queued.pod);
         let mut helped = self.matching(&self.parked, is_helped);
         // After an error, no plugin has rejected the Pod, so no hint applies.
-        helped.extend(self.matching(&self.errored, |waiting| !waiting.plugins.is_empty() && is_helped(waiting)));
+        helped.extend(self.matching(&self.errored, |queued| !queued.plugins.is_empty() && is_helped(queued)));
         for uid in helped {
             if let Some(mut entry) = self.take(&uid) {
-                entry.waiting.wakes.merge(wakes.clone());
-                self.wake(entry.waiting, now);
+                entry.queued.wakes.merge(triggers.clone());
+                self.requeue(entry.queued, now);
             }
         }
     }
 
     /// Retries the matching parked Pods when their backoff ends, and not earlier.
-    pub fn look_again(&mut self, now: Instant, applies: impl Fn(&PodInfo) -> bool) {
-        for uid in self.matching(&self.parked, |waiting| applies(&waiting.pod)) {
+    pub fn retry_after_backoff(&mut self, now: Instant, predicate: impl Fn(&PodInfo) -> bool) {
+        for uid in self.matching(&self.parked, |queued| predicate(&queued.pod)) {
             if let Some(entry) = self.take(&uid) {
-                let key = self.time_key(&entry.waiting, now);
-                self.insert(entry.waiting, Location::Errored(key));
+                let key = self.time_key(&entry.queued, now);
+                self.insert(entry.queued, Location::Errored(key));
             }
         }
     }
 
-    fn matching(&self, pods: &BTreeMap<TimeKey, String>, choose: impl Fn(&QueuedPod) -> bool) -> Vec<String> {
-        let is_chosen = |uid: &&String| self.entries.get(*uid).is_some_and(|entry| choose(&entry.waiting));
-        pods.values().filter(is_chosen).cloned().collect()
+    fn matching(&self, pods: &BTreeMap<TimeKey, String>, predicate: impl Fn(&QueuedPod) -> bool) -> Vec<String> {
+        let is_match = |uid: &&String| self.entries.get(*uid).is_some_and(|entry| predicate(&entry.queued));
+        pods.values().filter(is_match).cloned().collect()
     }
 
     /// Frees the capacity that a burst of Pods has left.
@@ -262,7 +268,7 @@ impl Queue {
     /// When the next backoff or parking timeout ends.
     pub fn next_due(&self) -> Option<Instant> {
         let first = |pods: &BTreeMap<TimeKey, String>| pods.keys().next().map(|(time, ..)| *time);
-        let flush = first(&self.parked).map(|since| since + MAX_PARKED);
+        let flush = first(&self.parked).map(|since| since + MAX_PARKED_TIME);
         [first(&self.backoff), first(&self.errored), flush].into_iter().flatten().min()
     }
 
@@ -272,85 +278,85 @@ impl Queue {
         [active, backoff, parked, self.entries.len() - active - backoff - parked]
     }
 
-    /// Moves on the Pods whose backoff or parking timeout has ended.
-    fn release(&mut self, now: Instant) {
-        let until = |pods: &BTreeMap<TimeKey, String>, time: Instant| -> Vec<String> {
+    /// Activates the Pods whose backoff or parking timeout has ended.
+    fn flush_due(&mut self, now: Instant) {
+        let due_by = |pods: &BTreeMap<TimeKey, String>, time: Instant| -> Vec<String> {
             pods.range(..=(time, Reverse(i32::MIN), u64::MAX)).map(|(_, uid)| uid.clone()).collect()
         };
-        let mut ready = until(&self.backoff, now);
-        ready.extend(until(&self.errored, now));
-        if let Some(cutoff) = now.checked_sub(MAX_PARKED) {
-            ready.extend(until(&self.parked, cutoff));
+        let mut ready = due_by(&self.backoff, now);
+        ready.extend(due_by(&self.errored, now));
+        if let Some(cutoff) = now.checked_sub(MAX_PARKED_TIME) {
+            ready.extend(due_by(&self.parked, cutoff));
         }
         for uid in ready {
             if let Some(mut entry) = self.take(&uid) {
-                entry.waiting.queued = now;
-                self.activate(entry.waiting);
+                entry.queued.queued_at = now;
+                self.activate(entry.queued);
             }
         }
     }
 
     /// The start of the window in which the backoff ends.
-    fn time_key(&mut self, waiting: &QueuedPod, now: Instant) -> TimeKey {
+    fn time_key(&mut self, queued: &QueuedPod, now: Instant) -> TimeKey {
         let origin = *self.origin.get_or_insert(now);
-        let due = waiting.backoff_end().unwrap_or(now);
-        let windows = due.saturating_duration_since(origin).as_secs() / WINDOW.as_secs();
+        let due = queued.backoff_end().unwrap_or(now);
+        let windows = due.saturating_duration_since(origin).as_secs() / BACKOFF_WINDOW.as_secs();
         (
-            origin + WINDOW * u32::try_from(windows).unwrap_or(u32::MAX),
-            Reverse(waiting.pod.priority()),
+            origin + BACKOFF_WINDOW * u32::try_from(windows).unwrap_or(u32::MAX),
+            Reverse(queued.pod.priority()),
             self.next_sequence(),
         )
     }
 
     /// The latest version of a popped Pod, unless it was removed.
-    fn finish_attempt(&mut self, mut waiting: QueuedPod) -> Option<QueuedPod> {
-        match self.in_flight.remove(waiting.pod.uid()) {
-            Some(SincePopped::Gone) => return None,
-            Some(SincePopped::Changed(newer)) => waiting.pod = newer,
-            Some(SincePopped::Nothing) | None => {}
+    fn finish_attempt(&mut self, mut queued: QueuedPod) -> Option<QueuedPod> {
+        match self.in_flight.remove(queued.pod.uid()) {
+            Some(InFlight::Removed) => return None,
+            Some(InFlight::Changed(newer)) => queued.pod = newer,
+            Some(InFlight::Unchanged) | None => {}
         }
-        waiting.reacted.note(&waiting.wakes);
-        waiting.wakes = Wakes::default();
-        Some(waiting)
+        queued.reacted.record(&queued.wakes);
+        queued.wakes = Triggers::default();
+        Some(queued)
     }
 
     /// Activates a Pod now, or when its backoff ends.
-    fn wake(&mut self, mut waiting: QueuedPod, now: Instant) {
-        waiting.queued = now;
-        let key = self.time_key(&waiting, now);
-        if key.0 > now { self.insert(waiting, Location::Backoff(key)) } else { self.put(waiting) }
+    fn requeue(&mut self, mut queued: QueuedPod, now: Instant) {
+        queued.queued_at = now;
+        let key = self.time_key(&queued, now);
+        if key.0 > now { self.insert(queued, Location::Backoff(key)) } else { self.enqueue(queued) }
     }
 
-    fn put(&mut self, waiting: QueuedPod) {
-        if waiting.pod.is_gated() { self.insert(waiting, Location::Gated) } else { self.activate(waiting) }
+    fn enqueue(&mut self, queued: QueuedPod) {
+        if queued.pod.is_gated() { self.insert(queued, Location::Gated) } else { self.activate(queued) }
     }
 
-    fn activate(&mut self, waiting: QueuedPod) {
-        let key = (Reverse(waiting.pod.priority()), waiting.queued, self.next_sequence());
-        self.insert(waiting, Location::Active(key));
+    fn activate(&mut self, queued: QueuedPod) {
+        let key = (Reverse(queued.pod.priority()), queued.queued_at, self.next_sequence());
+        self.insert(queued, Location::Active(key));
     }
 
-    fn insert(&mut self, waiting: QueuedPod, location: Location) {
-        let uid = waiting.pod.uid().to_owned();
+    fn insert(&mut self, queued: QueuedPod, location: Location) {
+        let uid = queued.pod.uid().to_owned();
         if let Location::Active(key) = location {
             self.active.insert(key, uid.clone());
-        } else if let Some((pods, key)) = self.timed(location) {
+        } else if let Some((pods, key)) = self.timed_queue(location) {
             pods.insert(key, uid.clone());
         }
-        self.entries.insert(uid, Entry { waiting, location });
+        self.entries.insert(uid, Entry { queued, location });
     }
 
     fn take(&mut self, uid: &str) -> Option<Entry> {
         let entry = self.entries.remove(uid)?;
         if let Location::Active(key) = entry.location {
             self.active.remove(&key);
-        } else if let Some((pods, key)) = self.timed(entry.location) {
+        } else if let Some((pods, key)) = self.timed_queue(entry.location) {
             pods.remove(&key);
         }
         Some(entry)
     }
 
-    fn timed(&mut self, location: Location) -> Option<(&mut BTreeMap<TimeKey, String>, TimeKey)> {
+    fn timed_queue(&mut self, location: Location) -> Option<(&mut BTreeMap<TimeKey, String>, TimeKey)> {
         match location {
             Location::Backoff(key) => Some((&mut self.backoff, key)),
             Location::Errored(key) => Some((&mut self.errored, key)),
@@ -367,3 +373,24 @@ impl Queue {
 
 #[cfg(test)]
 mod tests;
+
+// === Deprecated aliases ===
+
+impl Queue {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `requeue_on_event`")]
+    pub fn happened(
+        &mut self,
+        triggers: &Triggers,
+        now: Instant,
+        helps: impl Fn(&BTreeSet<&'static str>, &PodInfo) -> bool,
+    ) {
+        self.requeue_on_event(triggers, now, helps)
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `retry_after_backoff`")]
+    pub fn look_again(&mut self, now: Instant, predicate: impl Fn(&PodInfo) -> bool) {
+        self.retry_after_backoff(now, predicate)
+    }
+}

@@ -6,14 +6,14 @@ use crate::testing::pod;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn add(queue: &mut Queue, pod: Arc<PodInfo>, now: Instant) {
-    queue.set(pod, Wakes::default(), now, |_, _, _| false);
+    queue.set(pod, Triggers::default(), now, |_, _, _| false);
 }
 
 fn pop(queue: &mut Queue, now: Instant) -> Option<String> {
-    queue.pop(now).map(|waiting| waiting.pod.name().to_owned())
+    queue.pop(now).map(|queued| queued.pod.name().to_owned())
 }
 
-fn because_of(plugin: &'static str) -> BTreeSet<&'static str> {
+fn rejected_by(plugin: &'static str) -> BTreeSet<&'static str> {
     BTreeSet::from([plugin])
 }
 
@@ -31,12 +31,12 @@ fn pops_by_priority_then_age() {
 fn only_a_matching_event_requeues_a_parked_pod() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    let waiting = queue.pop(now).unwrap();
-    queue.failed(waiting, because_of("Fit"), now);
+    let queued = queue.pop(now).unwrap();
+    queue.failed(queued, rejected_by("Fit"), now);
     assert!(!queue.has_next(now));
-    queue.happened(&Wakes::default(), now, |plugins, _| plugins.contains("Taint"));
+    queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains("Taint"));
     assert!(!queue.has_next(now));
-    queue.happened(&Wakes::default(), now, |plugins, _| plugins.contains("Fit"));
+    queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains("Fit"));
     // It still backs off, but there is nothing else to do.
     assert_eq!(queue.counts(), [0, 1, 0, 0]);
     assert_eq!(pop(&mut queue, now).as_deref(), Some("p"));
@@ -46,12 +46,12 @@ fn only_a_matching_event_requeues_a_parked_pod() {
 fn error_backoff_is_exponential() {
     let (mut queue, mut now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    for wait in [1, 2, 4, 8, 10, 10] {
-        let waiting = queue.pop(now).unwrap();
-        queue.errored(waiting, now);
+    for seconds in [1, 2, 4, 8, 10, 10] {
+        let queued = queue.pop(now).unwrap();
+        queue.errored(queued, now);
         assert!(!queue.has_next(now));
-        assert_eq!(queue.next_due(), Some(now + SECOND * wait));
-        now += SECOND * wait;
+        assert_eq!(queue.next_due(), Some(now + SECOND * seconds));
+        now += SECOND * seconds;
         assert!(queue.has_next(now));
     }
 }
@@ -60,10 +60,10 @@ fn error_backoff_is_exponential() {
 fn parked_pods_are_retried_after_a_timeout() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    let waiting = queue.pop(now).unwrap();
-    queue.failed(waiting, because_of("Fit"), now);
+    let queued = queue.pop(now).unwrap();
+    queue.failed(queued, rejected_by("Fit"), now);
     let due = queue.next_due().unwrap();
-    assert_eq!(due, now + MAX_PARKED);
+    assert_eq!(due, now + MAX_PARKED_TIME);
     assert_eq!(pop(&mut queue, due).as_deref(), Some("p"));
 }
 
@@ -82,12 +82,12 @@ fn a_gated_pod_waits_for_its_gates() {
 fn a_change_during_the_attempt_is_not_lost() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    let waiting = queue.pop(now).unwrap();
+    let queued = queue.pop(now).unwrap();
     add(&mut queue, pod("p").label("new", "yes").info(), now);
-    assert_eq!(pop(&mut queue, now), None, "it is in flight");
-    queue.errored(waiting, now);
-    let waiting = queue.pop(now + SECOND).unwrap();
-    assert_eq!(waiting.pod.labels().get("new").map(String::as_str), Some("yes"));
+    assert_eq!(pop(&mut queue, now), None, "the Pod is in flight");
+    queue.errored(queued, now);
+    let queued = queue.pop(now + SECOND).unwrap();
+    assert_eq!(queued.pod.labels().get("new").map(String::as_str), Some("yes"));
     queue.done("p");
     queue.remove("p");
     assert_eq!(queue.counts(), [0; 4]);
@@ -97,9 +97,9 @@ fn a_change_during_the_attempt_is_not_lost() {
 fn a_pod_removed_in_flight_is_not_requeued() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    let waiting = queue.pop(now).unwrap();
-    queue.remove(waiting.pod.uid());
-    assert!(queue.errored(waiting, now).is_none());
+    let queued = queue.pop(now).unwrap();
+    queue.remove(queued.pod.uid());
+    assert!(queue.errored(queued, now).is_none());
     assert_eq!(queue.counts(), [0; 4]);
     // The removal does not affect a later Pod with the same UID.
     add(&mut queue, pod("p").info(), now);
@@ -110,11 +110,11 @@ fn a_pod_removed_in_flight_is_not_requeued() {
 fn a_pod_update_can_requeue_it() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    let waiting = queue.pop(now).unwrap();
-    queue.failed(waiting, because_of("Taint"), now);
-    queue.set(pod("p").info(), Wakes::default(), now, |_, _, _| false);
+    let queued = queue.pop(now).unwrap();
+    queue.failed(queued, rejected_by("Taint"), now);
+    queue.set(pod("p").info(), Triggers::default(), now, |_, _, _| false);
     assert!(!queue.has_next(now));
-    queue.set(pod("p").info(), Wakes::default(), now, |plugins, _, _| plugins.contains("Taint"));
+    queue.set(pod("p").info(), Triggers::default(), now, |plugins, _, _| plugins.contains("Taint"));
     assert!(queue.has_next(now));
 }
 
@@ -122,11 +122,11 @@ fn a_pod_update_can_requeue_it() {
 fn a_retry_waits_for_backoff_but_an_event_does_not() {
     let (mut queue, now) = (Queue::default(), Instant::now());
     add(&mut queue, pod("p").info(), now);
-    let waiting = queue.pop(now).unwrap();
-    queue.failed(waiting, because_of("Fit"), now);
-    queue.look_again(now, |_| true);
+    let queued = queue.pop(now).unwrap();
+    queue.failed(queued, rejected_by("Fit"), now);
+    queue.retry_after_backoff(now, |_| true);
     assert!(!queue.has_next(now));
     assert_eq!(queue.next_due(), Some(now + SECOND));
-    queue.happened(&Wakes::default(), now, |plugins, _| plugins.contains("Fit"));
+    queue.requeue_on_event(&Triggers::default(), now, |plugins, _| plugins.contains("Fit"));
     assert!(queue.has_next(now));
 }

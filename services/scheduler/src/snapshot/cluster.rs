@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Namespaces;
 use super::counts::{Counters, DomainCounts, PodQuery};
-use super::pod_index::{Placed, PodIndex};
+use super::pod_index::{PlacedPod, PodIndex};
 use super::term_index::TermIndex;
 use super::topology::Partition;
 use crate::model::{NodeInfo, PodInfo};
@@ -40,7 +40,7 @@ impl Cluster {
     }
 
     /// A superset of the Pods that match the query.
-    fn candidates(&self, query: &PodQuery) -> Vec<Placed<'_>> {
+    fn candidates(&self, query: &PodQuery) -> Vec<PlacedPod<'_>> {
         let indexed = match query {
             PodQuery::Spread { namespace, selector } => self.pods.candidates(Some(namespace), selector),
             PodQuery::Selected(terms) => {
@@ -48,8 +48,8 @@ impl Cluster {
             }
             PodQuery::Declaring(declared) => Some(self.terms.pods_declaring(declared)),
         };
-        let all = || self.nodes.iter().flat_map(|node| node.pods().iter().map(|pod| (node.slot, pod))).collect();
-        indexed.unwrap_or_else(all)
+        let all_pods = || self.nodes.iter().flat_map(|node| node.pods().iter().map(|pod| (node.slot, pod))).collect();
+        indexed.unwrap_or_else(all_pods)
     }
 
     pub(super) fn set_node(&mut self, mut node: NodeInfo, namespaces: &Namespaces) {
@@ -108,13 +108,13 @@ impl Cluster {
         true
     }
 
-    fn index(&mut self, placed: Placed<'_>, namespaces: &Namespaces) {
+    fn index(&mut self, placed: PlacedPod<'_>, namespaces: &Namespaces) {
         self.pods.insert(placed);
         self.terms.insert(placed);
         self.counters.update(placed, 1, namespaces);
     }
 
-    fn unindex(&mut self, placed: Placed<'_>, namespaces: &Namespaces) {
+    fn unindex(&mut self, placed: PlacedPod<'_>, namespaces: &Namespaces) {
         self.pods.remove(placed);
         self.terms.remove(placed);
         self.counters.update(placed, -1, namespaces);

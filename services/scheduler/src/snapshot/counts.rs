@@ -1,14 +1,15 @@
 //! Counts of matching Pods per topology domain, for topology spread and inter-Pod affinity.
 //!
-//! A count is computed from the indexes when a Pod first needs it, and is then updated whenever a Pod is added or removed.
-//! All counts are dropped when the domains may have changed: when a node is added, removed, relabelled or tainted.
+//! A count is computed from the indexes when a Pod first needs it, and is then updated whenever a Pod is added or
+//! removed. All counts are dropped when the domains may have changed: when a node is added, removed, relabelled or
+//! tainted.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use trireme_machinery::labels::Selector;
 
 use super::Namespaces;
-use super::pod_index::Placed;
+use super::pod_index::PlacedPod;
 use super::topology::{Partition, Topology};
 use crate::lru::Lru;
 use crate::model::affinity::{DeclaredTerm, PodTerm};
@@ -26,7 +27,7 @@ pub(crate) enum PodQuery {
     Spread { namespace: String, selector: Selector },
     /// The Pods that all of these terms select.
     Selected(Vec<PodTerm>),
-    /// The Pods that declare this term, as often as they do.
+    /// The Pods that declare this term, once per declaration.
     Declaring(DeclaredTerm),
 }
 
@@ -42,10 +43,10 @@ pub(crate) struct DomainCounts {
 
 /// The most recently used counts. Plugins add to them through a shared snapshot, hence the lock.
 #[derive(Debug, Default)]
-pub(super) struct Counters(Mutex<Cached>);
+pub(super) struct Counters(Mutex<CountCache>);
 
 #[derive(Debug, Default)]
-struct Cached {
+struct CountCache {
     counts: Lru<(PodQuery, Partition), Arc<DomainCounts>, MAX_COUNTS>,
     topologies: Lru<Partition, Arc<Topology>, MAX_TOPOLOGIES>,
 }
@@ -61,7 +62,7 @@ impl PodQuery {
             }
             Self::Selected(terms) => i32::from(terms.iter().all(|term| term.selects(pod, namespaces))),
             Self::Declaring(declared) => {
-                pod.pod_affinity.terms().map(|(effect, term)| i32::from(declared.is(effect, term))).sum()
+                pod.pod_affinity.terms().map(|(effect, term)| i32::from(declared.equals(effect, term))).sum()
             }
         }
     }
@@ -75,7 +76,7 @@ impl PodQuery {
 
 impl DomainCounts {
     /// The count of the node's domain; `None` if the node lacks the topology key.
-    pub(crate) fn at(&self, node: &NodeInfo) -> Option<i64> {
+    pub(crate) fn count_for(&self, node: &NodeInfo) -> Option<i64> {
         let member = self.topology.member(node.slot);
         member.labelled.then(|| i64::from(self.pods[member.domain as usize]))
     }
@@ -104,11 +105,11 @@ impl DomainCounts {
     }
 
     /// How much these Pods of the node contribute to the count of its domain.
-    pub(crate) fn share_of(&self, pods: &[Arc<PodInfo>], node: &NodeInfo, namespaces: &Namespaces) -> i64 {
+    pub(crate) fn contribution_of(&self, pods: &[Arc<PodInfo>], node: &NodeInfo, namespaces: &Namespaces) -> i64 {
         pods.iter().map(|pod| i64::from(self.contribution((node.slot, pod), namespaces))).sum()
     }
 
-    fn contribution(&self, (slot, pod): Placed<'_>, namespaces: &Namespaces) -> i32 {
+    fn contribution(&self, (slot, pod): PlacedPod<'_>, namespaces: &Namespaces) -> i32 {
         match self.query.occurrences(pod, namespaces) {
             occurrences @ 1.. if self.topology.member(slot).eligible => occurrences,
             _ => 0,
@@ -131,12 +132,12 @@ impl Counters {
         partition: Partition,
         nodes: &[Arc<NodeInfo>],
         namespaces: &Namespaces,
-        candidates: impl FnOnce(&PodQuery) -> Vec<Placed<'a>>,
+        candidates: impl FnOnce(&PodQuery) -> Vec<PlacedPod<'a>>,
     ) -> Arc<DomainCounts> {
-        let Cached { counts, topologies } = &mut *self.lock();
+        let CountCache { counts, topologies } = &mut *self.lock();
         let count = |(query, partition): &(PodQuery, Partition)| {
-            let number = |partition: &Partition| Arc::new(Topology::new(partition, nodes));
-            let topology = topologies.get_or_insert_with(partition.clone(), number).clone();
+            let build_topology = |partition: &Partition| Arc::new(Topology::new(partition, nodes));
+            let topology = topologies.get_or_insert_with(partition.clone(), build_topology).clone();
             let mut counts = DomainCounts { query: query.clone(), pods: vec![0; topology.domains], topology, total: 0 };
             for placed @ (slot, _) in candidates(query) {
                 counts.add(slot, counts.contribution(placed, namespaces));
@@ -147,7 +148,7 @@ impl Counters {
     }
 
     /// Accounts for a Pod that was added (`sign` is 1) or removed (-1).
-    pub(super) fn update(&mut self, placed @ (slot, _): Placed<'_>, sign: i32, namespaces: &Namespaces) {
+    pub(super) fn update(&mut self, placed @ (slot, _): PlacedPod<'_>, sign: i32, namespaces: &Namespaces) {
         for counts in self.lock().counts.values_mut() {
             let contribution = counts.contribution(placed, namespaces);
             if contribution != 0 {
@@ -172,7 +173,7 @@ impl Counters {
         cached.counts.is_empty() && cached.topologies.is_empty()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Cached> {
+    fn lock(&self) -> MutexGuard<'_, CountCache> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -81,7 +81,7 @@ impl Snapshot {
     }
 
     /// The number of matching Pods in each topology domain. The first call counts them; from then on the counts are
-    /// updated as Pods come and go.
+    /// updated as Pods are added and removed.
     pub(crate) fn count(&self, pods: PodQuery, partition: Partition) -> Arc<DomainCounts> {
         self.cluster.count(pods, partition, &self.namespaces)
     }
@@ -153,7 +153,7 @@ impl Snapshot {
         Arc::make_mut(&mut self.cluster).counters.evict_idle();
     }
 
-    /// Whether nothing is left of any Pod.
+    /// Whether all indexes and counts are empty.
     #[cfg(test)]
     pub(crate) fn has_empty_indexes(&self) -> bool {
         self.cluster.pods.is_empty() && self.cluster.terms.is_empty() && self.cluster.counters.is_empty()

@@ -11,7 +11,7 @@ use trireme_machinery::labels::Selector;
 use crate::model::{PodInfo, exact_labels};
 
 /// A Pod and the slot of its node.
-pub(super) type Placed<'a> = (usize, &'a Arc<PodInfo>);
+pub(super) type PlacedPod<'a> = (usize, &'a Arc<PodInfo>);
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct PodIndex {
@@ -46,12 +46,12 @@ fn tags(pod: &PodInfo) -> impl Iterator<Item = u64> {
 // === impl PodIndex ===
 
 impl PodIndex {
-    pub(super) fn insert(&mut self, placed @ (_, pod): Placed<'_>) {
+    pub(super) fn insert(&mut self, placed @ (_, pod): PlacedPod<'_>) {
         tags(pod).for_each(|tag| self.tagged.entry(tag).or_default().insert(placed));
         *self.priorities.entry(pod.priority()).or_default() += 1;
     }
 
-    pub(super) fn remove(&mut self, placed @ (_, pod): Placed<'_>) {
+    pub(super) fn remove(&mut self, placed @ (_, pod): PlacedPod<'_>) {
         for tag in tags(pod) {
             if let Entry::Occupied(mut pods) = self.tagged.entry(tag) {
                 pods.get_mut().remove(placed);
@@ -67,14 +67,14 @@ impl PodIndex {
     }
 
     /// The smallest indexed superset of the namespace's Pods that match the selector; `None` if no index applies.
-    pub(super) fn candidates(&self, namespace: Option<&str>, selector: &Selector) -> Option<Vec<Placed<'_>>> {
+    pub(super) fn candidates(&self, namespace: Option<&str>, selector: &Selector) -> Option<Vec<PlacedPod<'_>>> {
         let labels = exact_labels(selector).map(|(key, value)| Tag::Label(key, value));
         let sets = labels.chain(namespace.map(Tag::Namespace)).map(|tag| self.tagged.get(&digest(tag)));
         let smallest = sets.min_by_key(|pods| pods.map_or(0, |pods| pods.0.len()))?;
         Some(smallest.into_iter().flat_map(PodSet::iter).collect())
     }
 
-    pub(super) fn using_claim<'a>(&'a self, claim: &'a ObjectKey) -> impl Iterator<Item = Placed<'a>> {
+    pub(super) fn using_claim<'a>(&'a self, claim: &'a ObjectKey) -> impl Iterator<Item = PlacedPod<'a>> {
         let candidates = self.tagged.get(&digest(Tag::Claim(claim))).into_iter().flat_map(PodSet::iter);
         candidates.filter(|(_, pod)| pod.uses_claim(claim))
     }
@@ -92,11 +92,11 @@ impl PodIndex {
 // === impl PodSet ===
 
 impl PodSet {
-    pub(super) fn insert(&mut self, (slot, pod): Placed<'_>) {
+    pub(super) fn insert(&mut self, (slot, pod): PlacedPod<'_>) {
         self.0.insert((slot, Arc::as_ptr(pod).addr()), pod.clone());
     }
 
-    pub(super) fn remove(&mut self, (slot, pod): Placed<'_>) {
+    pub(super) fn remove(&mut self, (slot, pod): PlacedPod<'_>) {
         self.0.remove(&(slot, Arc::as_ptr(pod).addr()));
     }
 
@@ -104,7 +104,7 @@ impl PodSet {
         self.0.is_empty()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = Placed<'_>> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = PlacedPod<'_>> {
         self.0.iter().map(|((slot, _), pod)| (*slot, pod))
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
-use super::pod_index::{Placed, PodSet, digest};
+use super::pod_index::{PlacedPod, PodSet, digest};
 use crate::model::affinity::{DeclaredTerm, PodTerm};
 use crate::model::{PodInfo, exact_labels};
 
@@ -23,10 +23,10 @@ fn anchor(term: &PodTerm) -> u64 {
 }
 
 impl TermIndex {
-    pub(super) fn insert(&mut self, placed @ (_, pod): Placed<'_>) {
+    pub(super) fn insert(&mut self, placed @ (_, pod): PlacedPod<'_>) {
         for (effect, term) in pod.pod_affinity.terms() {
             let terms = self.0.entry(anchor(term)).or_default();
-            let at = terms.iter().position(|(known, _)| known.is(effect, term)).unwrap_or_else(|| {
+            let at = terms.iter().position(|(existing, _)| existing.equals(effect, term)).unwrap_or_else(|| {
                 terms.push((DeclaredTerm { effect, term: term.clone() }, PodSet::default()));
                 terms.len() - 1
             });
@@ -34,7 +34,7 @@ impl TermIndex {
         }
     }
 
-    pub(super) fn remove(&mut self, placed @ (_, pod): Placed<'_>) {
+    pub(super) fn remove(&mut self, placed @ (_, pod): PlacedPod<'_>) {
         for (_, term) in pod.pod_affinity.terms() {
             let Entry::Occupied(mut terms) = self.0.entry(anchor(term)) else { continue };
             terms.get_mut().retain_mut(|(_, pods)| {
@@ -55,9 +55,9 @@ impl TermIndex {
         anchors.filter_map(|anchor| self.0.get(&digest(anchor))).flatten().map(|(declared, _)| declared)
     }
 
-    pub(super) fn pods_declaring(&self, declared: &DeclaredTerm) -> Vec<Placed<'_>> {
+    pub(super) fn pods_declaring(&self, declared: &DeclaredTerm) -> Vec<PlacedPod<'_>> {
         let terms = self.0.get(&anchor(&declared.term)).into_iter().flatten();
-        terms.filter(|(known, _)| known == declared).flat_map(|(_, pods)| pods.iter()).collect()
+        terms.filter(|(existing, _)| existing == declared).flat_map(|(_, pods)| pods.iter()).collect()
     }
 
     #[cfg(test)]

@@ -13,13 +13,13 @@ use crate::model::{NodeInfo, taints};
 pub(crate) struct Partition {
     /// Nodes with the same value of this label form a domain. A missing label counts as the empty value.
     pub(crate) topology_key: String,
-    /// Each node is a domain of its own instead.
+    /// If set, each node is its own domain instead.
     pub(crate) per_node: bool,
     /// An eligible node has all of these labels.
     pub(crate) required_keys: Vec<String>,
-    /// An eligible node is selected by this.
+    /// An eligible node matches this node selector and affinity.
     pub(crate) selection: Option<NodeSelection>,
-    /// An eligible node has no hard taints but those that these tolerate.
+    /// An eligible node has only hard taints that these tolerations tolerate.
     pub(crate) tolerations: Option<Vec<Toleration>>,
 }
 
@@ -34,7 +34,7 @@ pub(super) struct Topology {
     pub(super) eligible_domains: Vec<u32>,
 }
 
-/// A node's place in a [`Topology`].
+/// A node's membership in a [`Topology`].
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Member {
     pub(super) domain: u32,
@@ -54,7 +54,10 @@ impl Partition {
     fn is_eligible(&self, node: &NodeInfo) -> bool {
         self.required_keys.iter().all(|key| node.label(key).is_some())
             && self.selection.as_ref().is_none_or(|selection| selection.allows(node))
-            && self.tolerations.as_ref().is_none_or(|all| taints::first_untolerated(node.taints(), all).is_none())
+            && self
+                .tolerations
+                .as_ref()
+                .is_none_or(|tolerations| taints::first_untolerated(node.taints(), tolerations).is_none())
     }
 }
 
@@ -62,20 +65,20 @@ impl Partition {
 
 impl Topology {
     pub(super) fn new(partition: &Partition, nodes: &[Arc<NodeInfo>]) -> Self {
-        let mut numbers: HashMap<&str, u32> = HashMap::new();
+        let mut domain_ids: HashMap<&str, u32> = HashMap::new();
         let mut members = Vec::with_capacity(nodes.len());
         for node in nodes {
             let value = node.label(&partition.topology_key).map(String::as_str);
             let name = if partition.per_node { node.name() } else { value.unwrap_or_default() };
-            let next = numbers.len() as u32;
-            let domain = *numbers.entry(name).or_insert(next);
+            let next = domain_ids.len() as u32;
+            let domain = *domain_ids.entry(name).or_insert(next);
             members.push(Member { domain, labelled: value.is_some(), eligible: partition.is_eligible(node) });
         }
         let mut eligible_domains: Vec<u32> =
             members.iter().filter(|member| member.eligible).map(|member| member.domain).collect();
         eligible_domains.sort_unstable();
         eligible_domains.dedup();
-        Self { members, domains: numbers.len(), eligible_domains }
+        Self { members, domains: domain_ids.len(), eligible_domains }
     }
 
     pub(super) fn member(&self, slot: usize) -> Member {

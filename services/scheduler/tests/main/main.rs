@@ -2,4 +2,4 @@
 
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "tests fail by panicking")]
 
-mod situations;
+mod scenarios;

@@ -9,15 +9,15 @@ fn precondition(message: &str) -> Status {
     Status::failed_precondition(format!("etcdserver: {message}"))
 }
 
-fn no_user() -> Status {
+fn user_not_found() -> Status {
     precondition("user name not found")
 }
 
-fn no_role() -> Status {
+fn role_not_found() -> Status {
     precondition("role name not found")
 }
 
-fn fixed() -> Status {
+fn unsupported() -> Status {
     Status::unimplemented("etcdserver: users are not supported; clients authenticate with certificates")
 }
 
@@ -31,11 +31,11 @@ impl Auth for Api {
         &self,
         _: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        Ok(Response::new(pb::AuthDisableResponse { header: self.header_now() }))
+        Ok(Response::new(pb::AuthDisableResponse { header: self.current_header() }))
     }
 
     async fn auth_status(&self, _: Request<pb::AuthStatusRequest>) -> Result<Response<pb::AuthStatusResponse>, Status> {
-        Ok(Response::new(pb::AuthStatusResponse { header: self.header_now(), enabled: false, auth_revision: 1 }))
+        Ok(Response::new(pb::AuthStatusResponse { header: self.current_header(), enabled: false, auth_revision: 1 }))
     }
 
     async fn authenticate(
@@ -52,46 +52,46 @@ impl Auth for Api {
         if request.into_inner().name.is_empty() {
             return Err(Status::invalid_argument("etcdserver: user name is empty"));
         }
-        Err(fixed())
+        Err(unsupported())
     }
 
     async fn user_get(&self, _: Request<pb::AuthUserGetRequest>) -> Result<Response<pb::AuthUserGetResponse>, Status> {
-        Err(no_user())
+        Err(user_not_found())
     }
 
     async fn user_list(
         &self,
         _: Request<pb::AuthUserListRequest>,
     ) -> Result<Response<pb::AuthUserListResponse>, Status> {
-        Ok(Response::new(pb::AuthUserListResponse { header: self.header_now(), users: Vec::new() }))
+        Ok(Response::new(pb::AuthUserListResponse { header: self.current_header(), users: Vec::new() }))
     }
 
     async fn user_delete(
         &self,
         _: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        Err(no_user())
+        Err(user_not_found())
     }
 
     async fn user_change_password(
         &self,
         _: Request<pb::AuthUserChangePasswordRequest>,
     ) -> Result<Response<pb::AuthUserChangePasswordResponse>, Status> {
-        Err(no_user())
+        Err(user_not_found())
     }
 
     async fn user_grant_role(
         &self,
         _: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        Err(no_user())
+        Err(user_not_found())
     }
 
     async fn user_revoke_role(
         &self,
         _: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        Err(no_user())
+        Err(user_not_found())
     }
 
     async fn role_add(
@@ -101,24 +101,24 @@ impl Auth for Api {
         if request.into_inner().name.is_empty() {
             return Err(Status::invalid_argument("etcdserver: role name is empty"));
         }
-        Err(fixed())
+        Err(unsupported())
     }
 
     async fn role_get(&self, _: Request<pb::AuthRoleGetRequest>) -> Result<Response<pb::AuthRoleGetResponse>, Status> {
-        Err(no_role())
+        Err(role_not_found())
     }
 
     async fn role_list(
         &self,
         _: Request<pb::AuthRoleListRequest>,
     ) -> Result<Response<pb::AuthRoleListResponse>, Status> {
-        Ok(Response::new(pb::AuthRoleListResponse { header: self.header_now(), roles: Vec::new() }))
+        Ok(Response::new(pb::AuthRoleListResponse { header: self.current_header(), roles: Vec::new() }))
     }
 
     async fn role_delete(
         &self,
         _: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        Err(no_role())
+        Err(role_not_found())
     }
 }

@@ -7,16 +7,17 @@ use trireme_proto::etcdserverpb::cluster_server::Cluster;
 use url::Url;
 
 use super::Api;
-use crate::config::url_text;
+use crate::config::format_url;
 use crate::error::{Error, Result};
-use crate::raft::{Member, MemberChange, Roster};
+use crate::raft::{ClusterConfig, Member, MemberChange};
 
 impl Api {
-    async fn list(&self, roster: &Roster) -> Vec<pb::Member> {
-        join_all(roster.members.iter().map(|(id, member)| self.describe(*id, member, roster.is_learner(*id)))).await
+    async fn list_members(&self, config: &ClusterConfig) -> Vec<pb::Member> {
+        join_all(config.members.iter().map(|(id, member)| self.describe_member(*id, member, config.is_learner(*id))))
+            .await
     }
 
-    async fn describe(&self, id: u64, recorded: &Member, is_learner: bool) -> pb::Member {
+    async fn describe_member(&self, id: u64, recorded: &Member, is_learner: bool) -> pb::Member {
         // A member's client URLs may have changed since they were recorded.
         let member = self.node.describe(id, recorded).await.unwrap_or_else(|_| recorded.clone());
         pb::Member { id, name: member.name, peer_ur_ls: member.peer_urls, client_ur_ls: member.client_urls, is_learner }
@@ -24,8 +25,8 @@ impl Api {
 
     /// Applies a change, and lists the resulting members.
     async fn change(&self, change: MemberChange) -> Result<Vec<pb::Member>> {
-        let roster = self.node.change_members(change).await?;
-        Ok(self.list(&roster).await)
+        let config = self.node.change_members(change).await?;
+        Ok(self.list_members(&config).await)
     }
 }
 
@@ -34,7 +35,7 @@ fn peer_urls(urls: &[String]) -> Result<Vec<String>> {
     let normalize = |text: &String| {
         let url = Url::parse(text).ok()?;
         let is_origin = url.path() == "/" && url.query().is_none() && url.fragment().is_none();
-        (matches!(url.scheme(), "http" | "https") && is_origin).then(|| url_text(&url))
+        (matches!(url.scheme(), "http" | "https") && is_origin).then(|| format_url(&url))
     };
     let urls: Option<Vec<String>> = urls.iter().map(normalize).collect();
     let mut urls = urls.filter(|urls| !urls.is_empty()).ok_or(Error::MemberBadUrls)?;
@@ -72,7 +73,7 @@ impl Cluster for Api {
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
         let request = request.into_inner();
         // Like etcd, report an unknown member before malformed URLs.
-        let is_known = self.node.roster().members.contains_key(&request.id);
+        let is_known = self.node.cluster_config().members.contains_key(&request.id);
         let peer_urls =
             peer_urls(&request.peer_ur_ls).map_err(|error| if is_known { error } else { Error::MemberNotFound })?;
         let members = self.change(MemberChange::Update { id: request.id, peer_urls }).await?;
@@ -86,7 +87,7 @@ impl Cluster for Api {
         if request.into_inner().linearizable {
             self.node.read_index().await?;
         }
-        let members = self.list(&self.node.roster()).await;
+        let members = self.list_members(&self.node.cluster_config()).await;
         Ok(Response::new(pb::MemberListResponse { header: self.header(0), members }))
     }
 

@@ -1,4 +1,4 @@
-//! KV: ranges and writes.
+//! The KV service: ranges, writes and compaction.
 use std::pin::Pin;
 
 use futures::Stream;
@@ -15,19 +15,19 @@ use trireme_proto::raft::v1::Reply;
 use trireme_proto::raft::v1::command::Op;
 use trireme_proto::raft::v1::reply::Answer;
 
-use super::{Api, MAX_REQUEST, TRANSPORT_LIMIT};
+use super::{Api, ETCD_MAX_MESSAGE_BYTES, MAX_REQUEST_BYTES};
 use crate::error::{Error, Result};
 use crate::mvcc::{self, RangeQuery, State};
 
 /// Approximate size in bytes of one chunk of a streamed range.
-const STREAM_BYTES: usize = 1 << 20;
+const STREAM_CHUNK_BYTES: usize = 1 << 20;
 
 impl Api {
     async fn write(&self, op: Op, size: usize, grows: bool) -> Result<Reply> {
-        if size > TRANSPORT_LIMIT {
-            return Err(Error::MessageTooLarge(size, TRANSPORT_LIMIT));
+        if size > ETCD_MAX_MESSAGE_BYTES {
+            return Err(Error::MessageTooLarge(size, ETCD_MAX_MESSAGE_BYTES));
         }
-        if size > MAX_REQUEST {
+        if size > MAX_REQUEST_BYTES {
             return Err(Error::RequestTooLarge);
         }
         if grows && self.node.view().state.size() > self.settings.quota {
@@ -46,20 +46,20 @@ impl Api {
         Err(Error::NoSpace)
     }
 
-    fn fill(&self, header: Option<ResponseHeader>) -> Option<ResponseHeader> {
+    fn fill_header(&self, header: Option<ResponseHeader>) -> Option<ResponseHeader> {
         self.header(header.map_or(0, |h| h.revision))
     }
 
-    async fn ranged(&self, request: &RangeRequest) -> Result<RangeResponse> {
+    async fn read_range(&self, request: &RangeRequest) -> Result<RangeResponse> {
         mvcc::check_range(request)?;
         let view = self.view(request.serializable).await?;
         let mut response = view.state.range(request, None)?;
-        response.header = self.fill(response.header);
+        response.header = self.fill_header(response.header);
         Ok(response)
     }
 }
 
-fn unexpected(_: Option<Answer>) -> Error {
+fn unexpected_reply(_: Option<Answer>) -> Error {
     Error::Protocol("unexpected reply type for the command".into())
 }
 
@@ -72,7 +72,7 @@ fn is_serializable(request: &TxnRequest) -> bool {
 #[tonic::async_trait]
 impl Kv for Api {
     async fn range(&self, request: Request<RangeRequest>) -> Result<Response<RangeResponse>, Status> {
-        Ok(Response::new(self.ranged(&request.into_inner()).await?))
+        Ok(Response::new(self.read_range(&request.into_inner()).await?))
     }
 
     type RangeStreamStream = Pin<Box<dyn Stream<Item = Result<RangeStreamResponse, Status>> + Send>>;
@@ -80,10 +80,10 @@ impl Kv for Api {
     async fn range_stream(&self, request: Request<RangeRequest>) -> Result<Response<Self::RangeStreamStream>, Status> {
         let request = request.into_inner();
         mvcc::check_range(&request)?;
-        RangeQuery(&request).is_plain().map_err(Error::Unsupported)?;
-        let response = self.ranged(&request).await?;
-        let parts = split(response).into_iter().map(|part| Ok(RangeStreamResponse { range_response: Some(part) }));
-        Ok(Response::new(Box::pin(tokio_stream::iter(parts))))
+        RangeQuery(&request).check_streamable().map_err(Error::Unsupported)?;
+        let response = self.read_range(&request).await?;
+        let chunks = split(response).into_iter().map(|chunk| Ok(RangeStreamResponse { range_response: Some(chunk) }));
+        Ok(Response::new(Box::pin(tokio_stream::iter(chunks))))
     }
 
     async fn put(&self, request: Request<PutRequest>) -> Result<Response<PutResponse>, Status> {
@@ -92,10 +92,10 @@ impl Kv for Api {
         let size = request.encoded_len();
         match self.write(Op::Put(request), size, true).await?.answer {
             Some(Answer::Put(mut response)) => {
-                response.header = self.fill(response.header);
+                response.header = self.fill_header(response.header);
                 Ok(Response::new(response))
             }
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected_reply(other).into()),
         }
     }
 
@@ -110,10 +110,10 @@ impl Kv for Api {
         let size = request.encoded_len();
         match self.write(Op::DeleteRange(request), size, false).await?.answer {
             Some(Answer::DeleteRange(mut response)) => {
-                response.header = self.fill(response.header);
+                response.header = self.fill_header(response.header);
                 Ok(Response::new(response))
             }
-            other => Err(unexpected(other).into()),
+            other => Err(unexpected_reply(other).into()),
         }
     }
 
@@ -126,13 +126,13 @@ impl Kv for Api {
             state.txn(&request)?.0
         } else {
             // A delete-only transaction must be accepted over quota, since it is how space is freed.
-            let (size, grows) = (request.encoded_len(), mvcc::puts_something(&request));
+            let (size, grows) = (request.encoded_len(), mvcc::has_put(&request));
             match self.write(Op::Txn(request), size, grows).await?.answer {
                 Some(Answer::Txn(response)) => response,
-                other => return Err(unexpected(other).into()),
+                other => return Err(unexpected_reply(other).into()),
             }
         };
-        response.header = self.fill(response.header);
+        response.header = self.fill_header(response.header);
         Ok(Response::new(response))
     }
 
@@ -144,21 +144,21 @@ impl Kv for Api {
 
 /// Splits a range response into chunks. Only the last one carries the fields that describe the whole range.
 fn split(response: RangeResponse) -> Vec<RangeResponse> {
-    let mut parts = vec![RangeResponse::default()];
+    let mut chunks = vec![RangeResponse::default()];
     let mut bytes = 0;
     for kv in response.kvs {
         let size = kv.encoded_len();
-        if bytes > 0 && bytes + size > STREAM_BYTES {
-            parts.push(RangeResponse::default());
+        if bytes > 0 && bytes + size > STREAM_CHUNK_BYTES {
+            chunks.push(RangeResponse::default());
             bytes = 0;
         }
         bytes += size;
-        if let Some(part) = parts.last_mut() {
-            part.kvs.push(kv);
+        if let Some(chunk) = chunks.last_mut() {
+            chunk.kvs.push(kv);
         }
     }
-    if let Some(last) = parts.last_mut() {
+    if let Some(last) = chunks.last_mut() {
         (last.header, last.more, last.count) = (response.header, response.more, response.count);
     }
-    parts
+    chunks
 }

@@ -1,4 +1,4 @@
-//! Lease.
+//! The Lease service: grants, renews and revokes leases.
 use std::pin::Pin;
 
 use futures::Stream;
@@ -16,7 +16,7 @@ use trireme_proto::raft::v1::command::Op;
 use super::Api;
 use crate::error::{Error, Result};
 
-/// The longest TTL, in seconds.
+/// The maximum TTL, in seconds.
 const MAX_TTL: i64 = 9_000_000_000;
 
 #[tonic::async_trait]
@@ -53,9 +53,9 @@ impl Lease for Api {
         let (api, mut requests) = (self.clone(), request.into_inner());
         let responses = async_stream::try_stream! {
             while let Some(request) = requests.message().await? {
-                let time = api.node.lease_time(request.id, true).await?;
+                let time = api.node.lease_ttl(request.id, true).await?;
                 let ttl = time.map_or(0, |t| t.remaining);
-                yield LeaseKeepAliveResponse { header: api.header_now(), id: request.id, ttl };
+                yield LeaseKeepAliveResponse { header: api.current_header(), id: request.id, ttl };
             }
         };
         Ok(Response::new(Box::pin(responses)))
@@ -66,13 +66,13 @@ impl Lease for Api {
         request: Request<LeaseTimeToLiveRequest>,
     ) -> Result<Response<LeaseTimeToLiveResponse>, Status> {
         let request = request.into_inner();
-        let time = self.node.lease_time(request.id, false).await?;
+        let time = self.node.lease_ttl(request.id, false).await?;
         let view = self.view(false).await?;
         let header = self.header(view.state.revision);
         let lease = view.state.leases.get(&request.id);
         let (Some(time), Some(lease)) = (time, lease) else {
-            let gone = LeaseTimeToLiveResponse { header, id: request.id, ttl: -1, ..Default::default() };
-            return Ok(Response::new(gone));
+            let not_found = LeaseTimeToLiveResponse { header, id: request.id, ttl: -1, ..Default::default() };
+            return Ok(Response::new(not_found));
         };
         let keys = if request.keys { lease.keys.iter().map(|key| key.to_vec().into()).collect() } else { Vec::new() };
         let response =
@@ -85,6 +85,6 @@ impl Lease for Api {
         _request: Request<LeaseLeasesRequest>,
     ) -> Result<Response<LeaseLeasesResponse>, Status> {
         let leases = self.node.leases().await?.into_iter().map(|id| LeaseStatus { id }).collect();
-        Ok(Response::new(LeaseLeasesResponse { header: self.header_now(), leases }))
+        Ok(Response::new(LeaseLeasesResponse { header: self.current_header(), leases }))
     }
 }

@@ -1,4 +1,4 @@
-//! Maintenance.
+//! The Maintenance service: alarms, status, hashes, snapshots and leadership transfer.
 use std::pin::Pin;
 
 use futures::Stream;
@@ -26,13 +26,13 @@ impl Maintenance for Api {
         let request = request.into_inner();
         if request.action() == AlarmAction::Get {
             let view = self.view(false).await?;
-            let wanted = |kind: i32| request.alarm == pb::AlarmType::None as i32 || request.alarm == kind;
-            let alarms = view.state.alarms.iter().filter(|(_, kind)| wanted(*kind));
+            let is_selected = |kind: i32| request.alarm == pb::AlarmType::None as i32 || request.alarm == kind;
+            let alarms = view.state.alarms.iter().filter(|(_, kind)| is_selected(*kind));
             let alarms = alarms.map(|(member, alarm)| pb::AlarmMember { member_id: *member, alarm: *alarm }).collect();
             return Ok(Response::new(pb::AlarmResponse { header: self.header(view.state.revision), alarms }));
         }
         let reply = self.node.propose(Op::Alarm(request)).await?;
-        let alarms = if let Some(Answer::Alarm(answer)) = reply.answer { answer.alarms } else { Vec::new() };
+        let alarms = if let Some(Answer::Alarm(response)) = reply.answer { response.alarms } else { Vec::new() };
         Ok(Response::new(pb::AlarmResponse { header: self.header(reply.revision), alarms }))
     }
 
@@ -62,7 +62,7 @@ impl Maintenance for Api {
             raft_applied_index: view.applied,
             errors,
             db_size_in_use: (view.state.size() as i64).max(1),
-            is_learner: cluster_status.learner,
+            is_learner: cluster_status.is_learner,
             storage_version: STORAGE_VERSION.into(),
             db_size_quota: self.settings.quota as i64,
             downgrade_info: Some(pb::DowngradeInfo::default()),
@@ -80,14 +80,14 @@ impl Maintenance for Api {
     async fn hash(&self, _request: Request<pb::HashRequest>) -> Result<Response<pb::HashResponse>, Status> {
         let view = self.node.view();
         let header = self.header(view.state.revision);
-        let (hash, _) = hashed(view, 0).await?;
+        let (hash, _) = hash_state(view, 0).await?;
         Ok(Response::new(pb::HashResponse { header, hash }))
     }
 
     async fn hash_kv(&self, request: Request<pb::HashKvRequest>) -> Result<Response<pb::HashKvResponse>, Status> {
         let view = self.node.view();
         let (header, compact_revision) = (self.header(view.state.revision), view.state.compacted);
-        let (hash, hash_revision) = hashed(view, request.into_inner().revision).await?;
+        let (hash, hash_revision) = hash_state(view, request.into_inner().revision).await?;
         Ok(Response::new(pb::HashKvResponse { header, hash, compact_revision, hash_revision }))
     }
 
@@ -97,18 +97,23 @@ impl Maintenance for Api {
         let view = self.node.view();
         let header = self.header(view.state.revision);
         let cluster_id = self.node.cluster_id();
-        let (parts, stream) = mpsc::channel(4);
+        let (chunks, stream) = mpsc::channel(4);
         tokio::task::spawn_blocking(move || {
             // Serialize twice, first to get the length and then to send, so that only one chunk is in memory.
-            let unpadded = match write_snapshot(&view.state, padded_meta(0), cluster_id, &mut Counter(0)) {
+            let unpadded = match write_snapshot(&view.state, padded_meta(0), cluster_id, &mut ByteCounter(0)) {
                 Ok(length) => length,
-                Err(error) => return drop(parts.blocking_send(Err(Status::internal(error.to_string())))),
+                Err(error) => return drop(chunks.blocking_send(Err(Status::internal(error.to_string())))),
             };
-            let padding = (SECTOR + DIGEST - unpadded % SECTOR) % SECTOR;
+            let padding = (SECTOR_BYTES + DIGEST_BYTES - unpadded % SECTOR_BYTES) % SECTOR_BYTES;
             let (total, meta) = (unpadded + padding, padded_meta(padding));
-            let sender = PartSender { header, parts: parts.clone(), left: total, part: Vec::with_capacity(PART) };
+            let sender = ChunkSender {
+                header,
+                chunks: chunks.clone(),
+                remaining: total,
+                chunk: Vec::with_capacity(CHUNK_BYTES),
+            };
             if let Err(error) = write_snapshot(&view.state, meta, cluster_id, sender) {
-                let _ = parts.blocking_send(Err(Status::internal(error.to_string())));
+                let _ = chunks.blocking_send(Err(Status::internal(error.to_string())));
             }
         });
         Ok(Response::new(Box::pin(ReceiverStream::new(stream))))
@@ -120,16 +125,16 @@ impl Maintenance for Api {
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
         let target = request.into_inner().target_id;
         let cluster_status = self.node.cluster_status();
-        if !cluster_status.leads {
+        if !cluster_status.is_leader {
             return Err(Error::NotLeader.into());
         }
-        if !self.node.roster().voters.contains(&target) {
+        if !self.node.cluster_config().voters.contains(&target) {
             return Err(Error::BadTransferee.into());
         }
         if target != self.node.id() {
-            self.node.hand_over(target).await?;
+            self.node.transfer_leadership(target).await?;
         }
-        Ok(Response::new(pb::MoveLeaderResponse { header: self.header_now() }))
+        Ok(Response::new(pb::MoveLeaderResponse { header: self.current_header() }))
     }
 
     async fn downgrade(
@@ -143,25 +148,26 @@ impl Maintenance for Api {
     }
 }
 
-/// The ID starts at 128 bytes, from where padding no longer changes the size of its Protobuf length.
+/// Pads the snapshot ID. It is at least 128 bytes long, so that padding does not change the size of its Protobuf length
+/// prefix.
 fn padded_meta(padding: u64) -> SnapshotMeta {
     SnapshotMeta { snapshot_id: format!("{:1$}", "backup", 128 + padding as usize), ..Default::default() }
 }
 
-async fn hashed(view: std::sync::Arc<crate::raft::View>, revision: i64) -> Result<(u32, i64), Error> {
+async fn hash_state(view: std::sync::Arc<crate::raft::View>, revision: i64) -> Result<(u32, i64), Error> {
     let hash = tokio::task::spawn_blocking(move || view.state.hash(revision));
     hash.await?
 }
 
 /// Bytes of a snapshot in one message.
-const PART: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 /// etcdctl saves a snapshot only if it consists of whole sectors and a SHA-256.
-const SECTOR: u64 = 512;
-const DIGEST: u64 = 32;
+const SECTOR_BYTES: u64 = 512;
+const DIGEST_BYTES: u64 = 32;
 
-struct Counter(u64);
+struct ByteCounter(u64);
 
-impl std::io::Write for Counter {
+impl std::io::Write for ByteCounter {
     fn write(&mut self, buf: &[u8]) -> std::io::Result<usize> {
         self.0 += buf.len() as u64;
         Ok(buf.len())
@@ -172,39 +178,39 @@ impl std::io::Write for Counter {
     }
 }
 
-struct PartSender {
+struct ChunkSender {
     header: Option<pb::ResponseHeader>,
-    parts: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
-    left: u64,
-    part: Vec<u8>,
+    chunks: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
+    remaining: u64,
+    chunk: Vec<u8>,
 }
 
-impl PartSender {
+impl ChunkSender {
     fn send(&mut self) -> std::io::Result<()> {
-        let blob = std::mem::replace(&mut self.part, Vec::with_capacity(PART));
+        let blob = std::mem::replace(&mut self.chunk, Vec::with_capacity(CHUNK_BYTES));
         if blob.is_empty() {
             return Ok(());
         }
-        self.left = self.left.saturating_sub(blob.len() as u64);
-        let part = pb::SnapshotResponse {
+        self.remaining = self.remaining.saturating_sub(blob.len() as u64);
+        let response = pb::SnapshotResponse {
             header: self.header,
-            remaining_bytes: self.left,
+            remaining_bytes: self.remaining,
             blob: blob.into(),
             version: VERSION.into(),
         };
-        self.parts.blocking_send(Ok(part)).map_err(|_| std::io::ErrorKind::BrokenPipe.into())
+        self.chunks.blocking_send(Ok(response)).map_err(|_| std::io::ErrorKind::BrokenPipe.into())
     }
 }
 
-impl std::io::Write for PartSender {
+impl std::io::Write for ChunkSender {
     fn write(&mut self, buf: &[u8]) -> std::io::Result<usize> {
-        let room = PART - self.part.len();
-        let taken = buf.len().min(room);
-        self.part.extend_from_slice(&buf[..taken]);
-        if self.part.len() == PART {
+        let spare = CHUNK_BYTES - self.chunk.len();
+        let written = buf.len().min(spare);
+        self.chunk.extend_from_slice(&buf[..written]);
+        if self.chunk.len() == CHUNK_BYTES {
             self.send()?;
         }
-        Ok(taken)
+        Ok(written)
     }
 
     fn flush(&mut self) -> std::io::Result<()> {

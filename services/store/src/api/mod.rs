@@ -14,11 +14,11 @@ use trireme_proto::store::v1::store_server::StoreServer;
 use crate::raft::{Node, View};
 
 /// The maximum request size (etcd's default).
-pub(crate) const MAX_REQUEST: usize = 3 << 19;
+pub(crate) const MAX_REQUEST_BYTES: usize = 3 << 19;
 /// The maximum message size of etcd's transport.
-const TRANSPORT_LIMIT: usize = MAX_REQUEST + (512 << 10);
+const ETCD_MAX_MESSAGE_BYTES: usize = MAX_REQUEST_BYTES + (512 << 10);
 /// The maximum message size here. Up to this size, an oversized request gets the same error as from etcd.
-const MAX_MESSAGE: usize = 16 << 20;
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// Settings of the client services.
 #[derive(Debug, Clone)]
@@ -27,7 +27,7 @@ pub(crate) struct Settings {
     pub quota: usize,
     /// The interval between progress notifications on idle watches that requested them.
     pub progress_interval: std::time::Duration,
-    /// The shortest TTL of a lease, in seconds.
+    /// The minimum TTL of a lease, in seconds.
     pub min_ttl: i64,
 }
 
@@ -50,7 +50,7 @@ impl Api {
     }
 
     /// A header with this member's latest revision.
-    fn header_now(&self) -> Option<etcd::ResponseHeader> {
+    fn current_header(&self) -> Option<etcd::ResponseHeader> {
         self.header(self.node.view().state.revision)
     }
 
@@ -71,7 +71,7 @@ pub(crate) fn routes(node: Node, settings: Settings) -> Routes {
         ($server:path) => {
             routes = routes.add_service(
                 <$server>::new(api.clone())
-                    .max_decoding_message_size(MAX_MESSAGE)
+                    .max_decoding_message_size(MAX_MESSAGE_BYTES)
                     .max_encoding_message_size(usize::MAX),
             );
         };

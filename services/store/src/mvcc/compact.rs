@@ -19,21 +19,21 @@ impl State {
     }
 
     /// Whether [`State::trim`] has something to do.
-    pub(crate) fn wants_trim(&self) -> bool {
+    pub(crate) fn needs_trim(&self) -> bool {
         self.trimmed < self.compacted
     }
 
-    /// Drops versions that the last compaction made obsolete, at most `revisions` per call, so that a large compaction
-    /// does not stall writes.
-    pub(crate) fn trim(&mut self, revisions: usize) {
-        if !self.wants_trim() {
+    /// Drops versions that the last compaction made obsolete, at most `max_revisions` per call, so that a large
+    /// compaction does not stall writes.
+    pub(crate) fn trim(&mut self, max_revisions: usize) {
+        if !self.needs_trim() {
             return;
         }
         let mut keys: BTreeSet<Key> = BTreeSet::new();
         let mut upto = self.compacted;
         let compacted = self.changes_from(self.trimmed).take_while(|(revision, _)| *revision <= self.compacted);
         for (count, (revision, changes)) in compacted.enumerate() {
-            if count == revisions {
+            if count == max_revisions {
                 upto = revision;
                 break;
             }

@@ -35,8 +35,8 @@ impl State {
                 let version = versions.next()?;
                 let superseded = version.main <= self.compacted
                     && versions.peek().is_some_and(|next| next.key == version.key && next.main <= self.compacted);
-                let gone = version.is_deletion() && version.main < self.compacted;
-                if !superseded && !gone {
+                let is_old_tombstone = version.is_deletion() && version.main < self.compacted;
+                if !superseded && !is_old_tombstone {
                     return Some(version);
                 }
             }

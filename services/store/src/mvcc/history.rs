@@ -25,7 +25,7 @@ impl State {
     }
 
     /// Visits each key in the bounds as of a revision, in key order.
-    pub(super) fn each_at(&self, bounds: &Bounds, at: i64, take: &mut impl FnMut(&Arc<Version>)) {
+    pub(super) fn for_each_at(&self, bounds: &Bounds, at: i64, visit: &mut impl FnMut(&Arc<Version>)) {
         if bounds.is_empty() {
             return;
         }
@@ -36,7 +36,7 @@ impl State {
             .filter(|key| self.live.get(*key).is_none_or(|version| version.main > at))
             .filter_map(|key| self.version_at(key, at))
             .filter(|version| !version.is_deletion());
-        merge_by_key(changed_since, unchanged).for_each(take);
+        merge_by_key(changed_since, unchanged).for_each(visit);
     }
 
     fn keys_with_history(&self, bounds: &Bounds) -> impl Iterator<Item = &Key> {

@@ -4,8 +4,8 @@
 //! publishes clones for readers and snapshots. Applying is deterministic.
 //!
 //! Invariants: `live` holds exactly the latest versions that are not deletions; `history` holds every other one that is
-//! visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every revision
-//! after `trimmed`.
+//! visible at or after `compacted`, and those that [`State::trim`] has not reached; `log` has an entry for every
+//! revision after `trimmed`.
 mod cause;
 mod compact;
 mod hash;
@@ -28,7 +28,7 @@ use trireme_proto::mvccpb::{Event, KeyValue, event::EventType};
 use cause::PackedCause;
 pub(crate) use read::{Bounds, RangeQuery};
 pub(crate) use snapshot::{SnapshotReader, write_snapshot};
-pub(crate) use txn::{check_put, check_range, check_txn, is_read_only, puts_something};
+pub(crate) use txn::{check_put, check_range, check_txn, has_put, is_read_only};
 use value::Value;
 
 /// The revision of an empty store.
@@ -94,12 +94,12 @@ pub(crate) struct Change {
 
 impl Change {
     /// Converts to a watch event.
-    pub(crate) fn to_event(&self, previous: bool) -> Event {
+    pub(crate) fn to_event(&self, with_prev_kv: bool) -> Event {
         let kind = if self.version.is_deletion() { EventType::Delete } else { EventType::Put };
         Event {
             r#type: kind as i32,
             kv: Some(self.version.to_key_value()),
-            prev_kv: self.previous.as_ref().filter(|_| previous).map(|p| p.to_key_value()),
+            prev_kv: self.previous.as_ref().filter(|_| with_prev_kv).map(|p| p.to_key_value()),
         }
     }
 }
@@ -110,7 +110,7 @@ pub(crate) struct Lease {
     /// The TTL in seconds.
     pub ttl: i64,
     /// The Raft index of the grant, which distinguishes it from an earlier lease with the same ID.
-    pub granted: u64,
+    pub grant_index: u64,
     /// The attached keys.
     pub keys: OrdSet<Key>,
 }
@@ -178,14 +178,15 @@ impl State {
         self.live.len() + self.history.len()
     }
 
-    /// The changes of each revision from `revision` on, in order. Those below [`State::first_logged`] are gone.
+    /// The changes of each revision from `revision` on, in order. Those below [`State::oldest_logged_revision`] are no
+    /// longer available.
     pub(crate) fn changes_from(&self, revision: i64) -> impl Iterator<Item = (i64, &Arc<[Change]>)> {
         let (Ok(first) | Err(first)) = self.log.binary_search_by_key(&revision, |changes| revision_of(changes));
         (first..self.log.len()).map(|index| &self.log[index]).map(|changes| (revision_of(changes), changes))
     }
 
     /// The lowest revision whose changes are all available.
-    pub(crate) fn first_logged(&self) -> i64 {
+    pub(crate) fn oldest_logged_revision(&self) -> i64 {
         self.trimmed.max(self.compacted)
     }
 }

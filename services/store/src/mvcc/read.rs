@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 pub(crate) struct Bounds {
     /// The first key.
     pub key: Bytes,
-    /// Where it ends.
+    /// The end of the range.
     pub end: End,
 }
 
@@ -27,7 +27,7 @@ pub(crate) enum End {
     Single,
     /// Up to this key, exclusive.
     Before(Bytes),
-    /// All keys.
+    /// No upper bound.
     Open,
 }
 
@@ -82,7 +82,7 @@ impl RangeQuery<'_> {
     }
 
     /// Checks that keys are neither sorted nor filtered, so that the scan can stop at the limit.
-    pub(crate) fn is_plain(&self) -> Result<(), &'static str> {
+    pub(crate) fn check_streamable(&self) -> Result<(), &'static str> {
         if !self.in_stored_order() {
             return Err("RangeStream does not support custom sort orders");
         }
@@ -92,7 +92,7 @@ impl RangeQuery<'_> {
         Ok(())
     }
 
-    fn keeps(&self, version: &Version) -> bool {
+    fn matches_filters(&self, version: &Version) -> bool {
         let r = self.0;
         let within = |value: i64, min: i64, max: i64| (min == 0 || value >= min) && (max == 0 || value <= max);
         within(version.main, r.min_mod_revision, r.max_mod_revision)
@@ -100,7 +100,7 @@ impl RangeQuery<'_> {
     }
 
     /// Converts a version for the response. As in etcd, keys-only also omits the lease, except when sorting by value.
-    fn show(&self, version: &Version) -> KeyValue {
+    fn to_key_value(&self, version: &Version) -> KeyValue {
         let r = self.0;
         if !r.keys_only {
             return version.to_key_value();
@@ -154,25 +154,28 @@ impl State {
         let query = RangeQuery(request);
         let bounds = Bounds::new(request.key.clone(), &request.range_end);
         let limit = usize::try_from(request.limit).ok().filter(|l| *l > 0);
-        let cut = limit.filter(|_| query.in_stored_order() && !query.has_filters()).map(|l| l.saturating_add(1));
+        let scan_limit = limit.filter(|_| query.in_stored_order() && !query.has_filters()).map(|l| l.saturating_add(1));
         let (mut found, mut count) = (Vec::new(), 0);
-        let mut take = |version: &Arc<Version>| {
+        let mut visit = |version: &Arc<Version>| {
             count += 1;
-            if !request.count_only && cut.is_none_or(|cut| found.len() < cut) && query.keeps(version) {
+            if !request.count_only
+                && scan_limit.is_none_or(|scan_limit| found.len() < scan_limit)
+                && query.matches_filters(version)
+            {
                 found.push(version.clone());
             }
         };
         if at >= current {
-            self.each_live(&bounds, &mut take);
+            self.for_each_live(&bounds, &mut visit);
         } else {
-            self.each_at(&bounds, at, &mut take);
+            self.for_each_at(&bounds, at, &mut visit);
         }
         query.sort(&mut found);
         let more = limit.is_some_and(|l| found.len() > l);
         if let Some(limit) = limit {
             found.truncate(limit);
         }
-        let kvs = found.iter().map(|v| query.show(v)).collect();
+        let kvs = found.iter().map(|v| query.to_key_value(v)).collect();
         let header = Some(ResponseHeader { revision: current, ..Default::default() });
         Ok(RangeResponse { header, kvs, more, count })
     }
@@ -183,11 +186,11 @@ impl State {
     }
 
     /// Visits the latest version of each key in the bounds, in key order.
-    pub(super) fn each_live(&self, bounds: &Bounds, take: &mut impl FnMut(&Arc<Version>)) {
+    pub(super) fn for_each_live(&self, bounds: &Bounds, visit: &mut impl FnMut(&Arc<Version>)) {
         if bounds.end == End::Single {
-            self.get(&bounds.key).into_iter().for_each(take);
+            self.get(&bounds.key).into_iter().for_each(visit);
         } else if !bounds.is_empty() {
-            self.live.range::<_, [u8]>(bounds.as_range()).for_each(|(_, version)| take(version));
+            self.live.range::<_, [u8]>(bounds.as_range()).for_each(|(_, version)| visit(version));
         }
     }
 }

@@ -1,5 +1,5 @@
-//! The snapshot format: a magic number, a version, and frames (length, CRC, bytes) holding a header and the versions in key
-//! order. A SHA-256 of all that ends the file.
+//! The snapshot format: a magic number, a version, and frames (length, CRC, bytes) holding a header and the versions in
+//! key order. A SHA-256 of all that ends the file.
 use std::io::{Read, Write};
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use super::{Change, Key, Lease, PackedCause, State, Value, Version};
 use crate::error::{Error, Result};
 
 const MAGIC: &[u8; 12] = b"trireme-snap";
-const FORMAT: u32 = 1;
+const FORMAT_VERSION: u32 = 1;
 /// The maximum frame length in a valid file.
 const MAX_FRAME_BYTES: u32 = 64 << 20;
 
@@ -24,9 +24,9 @@ pub(crate) fn write_snapshot(
     cluster_id: u64,
     out: impl Write,
 ) -> std::io::Result<u64> {
-    let mut out = Hashed { inner: out, hash: Sha256::new(), bytes: 0 };
+    let mut out = HashingWriter { inner: out, hash: Sha256::new(), bytes: 0 };
     out.write_all(MAGIC)?;
-    out.write_all(&FORMAT.to_be_bytes())?;
+    out.write_all(&FORMAT_VERSION.to_be_bytes())?;
     let head = SnapshotHead {
         meta: Some(meta),
         cluster_id,
@@ -37,7 +37,7 @@ pub(crate) fn write_snapshot(
         leases: state
             .leases
             .iter()
-            .map(|(id, lease)| SnapshotLease { id: *id, ttl: lease.ttl, granted: lease.granted })
+            .map(|(id, lease)| SnapshotLease { id: *id, ttl: lease.ttl, granted: lease.grant_index })
             .collect(),
         alarms: state.alarms.iter().map(|(member, kind)| SnapshotAlarm { member: *member, kind: *kind }).collect(),
     };
@@ -55,20 +55,20 @@ pub(crate) fn write_snapshot(
         };
         write_frame(&mut out, &frame)?;
     }
-    let Hashed { mut inner, hash, bytes } = out;
+    let HashingWriter { mut inner, hash, bytes } = out;
     let digest = hash.finalize();
     inner.write_all(&digest)?;
     inner.flush()?;
     Ok(bytes + digest.len() as u64)
 }
 
-struct Hashed<W> {
+struct HashingWriter<W> {
     inner: W,
     hash: Sha256,
     bytes: u64,
 }
 
-impl<W: Write> Write for Hashed<W> {
+impl<W: Write> Write for HashingWriter<W> {
     fn write(&mut self, buf: &[u8]) -> std::io::Result<usize> {
         let n = self.inner.write(buf)?;
         self.hash.update(&buf[..n]);
@@ -105,11 +105,11 @@ impl<R: Read> SnapshotReader<R> {
         if &magic != MAGIC {
             return Err(Error::Corrupt("not a snapshot of this store".into()));
         }
-        let format = reader.number()?;
-        if format != FORMAT {
+        let format = reader.read_u32()?;
+        if format != FORMAT_VERSION {
             return Err(Error::UnknownFormat(format));
         }
-        reader.head = reader.frame()?;
+        reader.head = reader.read_frame()?;
         Ok(reader)
     }
 
@@ -123,10 +123,10 @@ impl<R: Read> SnapshotReader<R> {
         let mut versions: Vec<Arc<Version>> =
             Vec::with_capacity(usize::try_from(self.head.versions).unwrap_or_default().min(1 << 20));
         for _ in 0..self.head.versions {
-            let v: SnapshotVersion = self.frame()?;
-            let known = versions.last().map(|last| &last.key).filter(|key| key[..] == v.key[..]).cloned();
+            let v: SnapshotVersion = self.read_frame()?;
+            let shared_key = versions.last().map(|last| &last.key).filter(|key| key[..] == v.key[..]).cloned();
             versions.push(Arc::new(Version {
-                key: known.unwrap_or_else(|| Key::from(&*v.key)),
+                key: shared_key.unwrap_or_else(|| Key::from(&*v.key)),
                 main: v.main,
                 sub: v.sub,
                 create_revision: v.create_revision,
@@ -140,10 +140,10 @@ impl<R: Read> SnapshotReader<R> {
         Ok((State::from_parts(&self.head, versions), self.head))
     }
 
-    /// Checks the rest without keeping it in memory, and returns the head.
+    /// Checks the rest without keeping it in memory, and returns the header.
     pub(crate) fn verify(mut self) -> Result<SnapshotHead> {
         for _ in 0..self.head.versions {
-            self.frame::<SnapshotVersion>()?;
+            self.read_frame::<SnapshotVersion>()?;
         }
         self.check_digest()?;
         Ok(self.head)
@@ -168,14 +168,14 @@ impl<R: Read> SnapshotReader<R> {
         Ok(())
     }
 
-    fn number(&mut self) -> Result<u32> {
+    fn read_u32(&mut self) -> Result<u32> {
         let mut number = [0; 4];
         self.fill(&mut number)?;
         Ok(u32::from_be_bytes(number))
     }
 
-    fn frame<M: Message + Default>(&mut self) -> Result<M> {
-        let (length, crc) = (self.number()?, self.number()?);
+    fn read_frame<M: Message + Default>(&mut self) -> Result<M> {
+        let (length, crc) = (self.read_u32()?, self.read_u32()?);
         if length > MAX_FRAME_BYTES {
             return Err(Error::Corrupt("snapshot is damaged: a frame is too long".into()));
         }
@@ -189,9 +189,9 @@ impl<R: Read> SnapshotReader<R> {
 }
 
 impl State {
-    /// Starts a new history at `revision`, with the current keys and leases. Older versions are compacted, and alarms are
-    /// dropped with the members that raised them.
-    pub(crate) fn continued_at(&self, revision: i64, incarnation: String) -> State {
+    /// Starts a new history at `revision`, with the current keys and leases. Older versions are compacted, and alarms
+    /// are dropped with the members that raised them.
+    pub(crate) fn rebased_at(&self, revision: i64, incarnation: String) -> State {
         let leases = self.leases.iter().map(|(id, lease)| SnapshotLease { id: *id, ttl: lease.ttl, granted: 0 });
         let head =
             SnapshotHead { incarnation, revision, compacted: revision, leases: leases.collect(), ..Default::default() };
@@ -200,7 +200,8 @@ impl State {
 
     /// Rebuilds the maps from the sorted versions.
     fn from_parts(head: &SnapshotHead, versions: Vec<Arc<Version>>) -> State {
-        let leases = head.leases.iter().map(|l| (l.id, Lease { ttl: l.ttl, granted: l.granted, keys: OrdSet::new() }));
+        let leases =
+            head.leases.iter().map(|l| (l.id, Lease { ttl: l.ttl, grant_index: l.granted, keys: OrdSet::new() }));
         let mut state = State {
             revision: head.revision,
             compacted: head.compacted,

@@ -14,7 +14,7 @@ fn put(key: &str, value: &str) -> PutRequest {
     PutRequest { key: key.to_owned().into(), value: value.to_owned().into(), ..Default::default() }
 }
 
-fn all() -> RangeRequest {
+fn all_keys() -> RangeRequest {
     RangeRequest { key: Bytes::from_static(&[0]), range_end: Bytes::from_static(&[0]), ..Default::default() }
 }
 
@@ -34,8 +34,8 @@ fn a_version_keeps_its_cause_through_snapshots() {
     let (_, changes) = state.delete_range(&delete);
     assert_eq!(changes.unwrap()[0].to_event(true).kv.unwrap().cause, cause);
     for state in [state.clone(), reload(&state)] {
-        let at = RangeRequest { revision: 2, ..all() };
-        assert_eq!(state.range(&at, None).unwrap().kvs[0].cause, cause);
+        let request = RangeRequest { revision: 2, ..all_keys() };
+        assert_eq!(state.range(&request, None).unwrap().kvs[0].cause, cause);
         let events: Vec<_> = state.changes_from(2).flat_map(|(_, c)| c.iter().map(|c| c.to_event(true))).collect();
         assert_eq!(events.len(), 2);
         assert_eq!(events[1].kv.as_ref().unwrap().cause, cause);
@@ -52,27 +52,27 @@ fn a_damaged_snapshot_is_rejected() {
     for at in 0..file.len() {
         let mut damaged = file.clone();
         damaged[at] ^= 0x40;
-        let read = SnapshotReader::open(damaged.as_slice()).and_then(SnapshotReader::read);
-        assert!(read.is_err(), "byte {at}");
-        assert!(SnapshotReader::open(&file[..at]).and_then(SnapshotReader::read).is_err(), "cut at {at}");
+        let result = SnapshotReader::open(damaged.as_slice()).and_then(SnapshotReader::read);
+        assert!(result.is_err(), "byte {at}");
+        assert!(SnapshotReader::open(&file[..at]).and_then(SnapshotReader::read).is_err(), "truncated at {at}");
     }
 }
 
 #[test]
 fn a_rejected_transaction_changes_nothing() {
     let mut state = State::default();
-    let future = RangeRequest { revision: 3, ..all() };
+    let future = RangeRequest { revision: 3, ..all_keys() };
     let ops = [Request::RequestPut(put("a", "1")), Request::RequestRange(future)];
     let success = ops.into_iter().map(|request| RequestOp { request: Some(request) }).collect();
-    let rejected = state.txn(&TxnRequest { success, ..Default::default() });
-    assert_eq!(rejected.err(), Some(crate::Error::FutureRevision));
+    let result = state.txn(&TxnRequest { success, ..Default::default() });
+    assert_eq!(result.err(), Some(crate::Error::FutureRevision));
     assert_eq!((state.revision, state.keys(), state.versions()), (1, 0, 0));
 }
 
 #[test]
-fn a_revoked_lease_takes_its_keys_in_one_revision() {
+fn revoking_a_lease_deletes_its_keys_in_one_revision() {
     let mut state = State::default();
-    state.leases.insert(9, Lease { ttl: 10, granted: 1, keys: OrdSet::new() });
+    state.leases.insert(9, Lease { ttl: 10, grant_index: 1, keys: OrdSet::new() });
     for key in ["b", "a", "c"] {
         state.put(&PutRequest { lease: 9, ..put(key, "1") }).unwrap();
     }
@@ -106,19 +106,19 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..60)
 }
 
-type Whole = BTreeMap<String, (String, i64, i64, i64)>;
+type Contents = BTreeMap<String, (String, i64, i64, i64)>;
 
-fn name(key: u8) -> String {
+fn key_name(key: u8) -> String {
     format!("k{key}")
 }
 
-fn model_put(now: &mut Whole, key: u8, value: u8, revision: i64) {
-    let (create, version) = now.get(&name(key)).map_or((revision, 1), |old| (old.1, old.3 + 1));
-    now.insert(name(key), (value.to_string(), create, revision, version));
+fn model_put(current: &mut Contents, key: u8, value: u8, revision: i64) {
+    let (create, version) = current.get(&key_name(key)).map_or((revision, 1), |old| (old.1, old.3 + 1));
+    current.insert(key_name(key), (value.to_string(), create, revision, version));
 }
 
-fn whole(state: &State, revision: i64) -> Whole {
-    let found = state.range(&RangeRequest { revision, ..all() }, None).unwrap();
+fn contents_at(state: &State, revision: i64) -> Contents {
+    let found = state.range(&RangeRequest { revision, ..all_keys() }, None).unwrap();
     let text = |bytes: &Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     found
         .kvs
@@ -132,33 +132,33 @@ proptest! {
     fn every_readable_revision_matches_the_model(steps in steps()) {
         let mut state = State::default();
         // The full contents at each revision.
-        let mut model: BTreeMap<i64, Whole> = BTreeMap::from([(1, Whole::new())]);
+        let mut model: BTreeMap<i64, Contents> = BTreeMap::from([(1, Contents::new())]);
         for step in steps {
-            let mut now = model[&state.revision].clone();
+            let mut current = model[&state.revision].clone();
             let next = state.revision + 1;
             match step {
                 Step::Put(key, value) => {
-                    state.put(&put(&name(key), &value.to_string())).unwrap();
-                    model_put(&mut now, key, value, next);
+                    state.put(&put(&key_name(key), &value.to_string())).unwrap();
+                    model_put(&mut current, key, value, next);
                 }
                 Step::Delete(from, to) => {
-                    let range_end = name(to).into();
-                    state.delete_range(&DeleteRangeRequest { key: name(from).into(), range_end, ..Default::default() });
-                    now.retain(|key, _| !(*key >= name(from) && *key < name(to)));
+                    let range_end = key_name(to).into();
+                    state.delete_range(&DeleteRangeRequest { key: key_name(from).into(), range_end, ..Default::default() });
+                    current.retain(|key, _| !(*key >= key_name(from) && *key < key_name(to)));
                 }
                 Step::Txn(puts) => {
-                    let op = |(key, value): &(u8, u8)| Request::RequestPut(put(&name(*key), &value.to_string()));
+                    let op = |(key, value): &(u8, u8)| Request::RequestPut(put(&key_name(*key), &value.to_string()));
                     let success = puts.iter().map(|p| RequestOp { request: Some(op(p)) }).collect();
                     state.txn(&TxnRequest { success, ..Default::default() }).unwrap();
-                    puts.iter().for_each(|(key, value)| model_put(&mut now, *key, *value, next));
+                    puts.iter().for_each(|(key, value)| model_put(&mut current, *key, *value, next));
                 }
                 Step::Compact(back) => { let _ = state.compact(state.revision - i64::from(back)); }
                 Step::Trim(count) => state.trim(count.into()),
                 Step::Reload => state = reload(&state),
             }
-            model.insert(state.revision, now);
+            model.insert(state.revision, current);
             for (revision, expected) in model.range(state.compacted.max(1)..) {
-                prop_assert_eq!(&whole(&state, *revision), expected, "revision {}", revision);
+                prop_assert_eq!(&contents_at(&state, *revision), expected, "revision {}", revision);
             }
             let logged: Vec<_> = state.changes_from(0).map(|(revision, _)| revision).collect();
             prop_assert_eq!(logged.last().copied().unwrap_or(state.revision), state.revision);

@@ -46,14 +46,14 @@ pub(crate) fn check_put(request: &PutRequest) -> Result<()> {
 /// Rejects a transaction that is too large, is malformed or modifies a key twice.
 pub(crate) fn check_txn(request: &TxnRequest) -> Result<()> {
     check_ops(request, MAX_OPS)?;
-    touched(&request.success)?;
-    touched(&request.failure)?;
+    check_duplicates(&request.success)?;
+    check_duplicates(&request.failure)?;
     Ok(())
 }
 
 fn check_ops(request: &TxnRequest, budget: usize) -> Result<()> {
     let ops = request.compare.len().max(request.success.len()).max(request.failure.len());
-    let left = budget.checked_sub(ops).ok_or(Error::TooManyOps)?;
+    let remaining = budget.checked_sub(ops).ok_or(Error::TooManyOps)?;
     if request.compare.iter().any(|c| c.key.is_empty()) {
         return Err(Error::EmptyKey);
     }
@@ -62,7 +62,7 @@ fn check_ops(request: &TxnRequest, budget: usize) -> Result<()> {
         Some(Request::RequestPut(p)) => check_put(p),
         Some(Request::RequestDeleteRange(d)) if d.key.is_empty() => Err(Error::EmptyKey),
         Some(Request::RequestDeleteRange(_)) => Ok(()),
-        Some(Request::RequestTxn(t)) => check_ops(t, left),
+        Some(Request::RequestTxn(t)) => check_ops(t, remaining),
         None => Err(Error::KeyNotFound),
     })
 }
@@ -73,63 +73,63 @@ pub(crate) fn is_read_only(request: &TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).all(reads)
 }
 
-/// Whether a transaction may put something, on any path.
-pub(crate) fn puts_something(request: &TxnRequest) -> bool {
+/// Whether a transaction contains a put, on any path.
+pub(crate) fn has_put(request: &TxnRequest) -> bool {
     request.success.iter().chain(&request.failure).any(|op| match &op.request {
         Some(Request::RequestPut(_)) => true,
-        Some(Request::RequestTxn(nested)) => puts_something(nested),
+        Some(Request::RequestTxn(nested)) => has_put(nested),
         _ => false,
     })
 }
 
 /// Keys put and ranges deleted by one branch and everything below it.
 #[derive(Default)]
-struct Touched {
+struct WriteSet {
     puts: HashSet<Bytes>,
     deletes: Vec<Bounds>,
 }
 
-impl Touched {
+impl WriteSet {
     fn add_put(&mut self, key: &Bytes) -> Result<()> {
-        let fresh = !self.deletes.iter().any(|d| d.contains(key)) && self.puts.insert(key.clone());
-        if fresh { Ok(()) } else { Err(Error::DuplicateKey) }
+        let is_new = !self.deletes.iter().any(|d| d.contains(key)) && self.puts.insert(key.clone());
+        if is_new { Ok(()) } else { Err(Error::DuplicateKey) }
     }
 }
 
 /// Rejects a key that is put twice, or put and deleted, on one path. As in etcd, open-ended deletes are not detected.
-fn touched(ops: &[RequestOp]) -> Result<Touched> {
-    let mut here = Touched::default();
+fn check_duplicates(ops: &[RequestOp]) -> Result<WriteSet> {
+    let mut writes = WriteSet::default();
     for op in ops {
         if let Some(Request::RequestDeleteRange(d)) = &op.request
             && d.range_end.as_ref() != [0]
         {
-            here.deletes.push(Bounds::new(d.key.clone(), &d.range_end));
+            writes.deletes.push(Bounds::new(d.key.clone(), &d.range_end));
         }
     }
     for op in ops {
         if let Some(Request::RequestTxn(t)) = &op.request {
-            let (then, otherwise) = (touched(&t.success)?, touched(&t.failure)?);
-            for key in &then.puts {
-                here.add_put(key)?;
+            let (success, failure) = (check_duplicates(&t.success)?, check_duplicates(&t.failure)?);
+            for key in &success.puts {
+                writes.add_put(key)?;
             }
             // Only one of the two branches runs, so they may share keys.
-            for key in otherwise.puts.difference(&then.puts) {
-                here.add_put(key)?;
+            for key in failure.puts.difference(&success.puts) {
+                writes.add_put(key)?;
             }
-            for key in otherwise.puts.intersection(&then.puts) {
-                if here.deletes.iter().any(|d| d.contains(key)) {
+            for key in failure.puts.intersection(&success.puts) {
+                if writes.deletes.iter().any(|d| d.contains(key)) {
                     return Err(Error::DuplicateKey);
                 }
             }
-            here.deletes.extend(then.deletes.into_iter().chain(otherwise.deletes));
+            writes.deletes.extend(success.deletes.into_iter().chain(failure.deletes));
         }
     }
     for op in ops {
         if let Some(Request::RequestPut(p)) = &op.request {
-            here.add_put(&p.key)?;
+            writes.add_put(&p.key)?;
         }
     }
-    Ok(here)
+    Ok(writes)
 }
 
 // === applying ===
@@ -198,7 +198,7 @@ impl State {
         (response, txn.finish())
     }
 
-    /// Removes a lease and every key on it, in one revision.
+    /// Removes a lease and all keys attached to it, in one revision.
     pub(crate) fn revoke(&mut self, id: i64) -> Result<Option<Arc<[Change]>>> {
         let lease = self.leases.remove(&id).ok_or(Error::LeaseNotFound)?;
         let mut txn = WriteTxn::new(self);
@@ -211,7 +211,7 @@ impl State {
     }
 
     fn plan<'a>(&self, request: &'a TxnRequest) -> Plan<'a> {
-        let succeeded = request.compare.iter().all(|c| self.holds(c));
+        let succeeded = request.compare.iter().all(|c| self.eval_compare(c));
         let ops = if succeeded { &request.success } else { &request.failure };
         let step = |op: &'a RequestOp| match op.request.as_ref()? {
             Request::RequestRange(r) => Some(Step::Range(r)),
@@ -240,24 +240,24 @@ impl State {
         if needs_key && self.get(&request.key).is_none() { Err(Error::KeyNotFound) } else { Ok(()) }
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn eval_compare(&self, compare: &Compare) -> bool {
         let bounds = Bounds::new(compare.key.clone(), &compare.range_end);
         let (mut any, mut all) = (false, true);
-        self.each_live(&bounds, &mut |version| {
+        self.for_each_live(&bounds, &mut |version| {
             any = true;
-            all &= holds_for(compare, Some(version));
+            all &= compare_version(compare, Some(version));
         });
         if any {
             return all;
         }
         // "No value" cannot be expressed, so a value comparison on a missing key always fails.
-        compare.target() != CompareTarget::Value && holds_for(compare, None)
+        compare.target() != CompareTarget::Value && compare_version(compare, None)
     }
 }
 
-fn holds_for(compare: &Compare, version: Option<&Version>) -> bool {
-    let number = |of: fn(&Version) -> i64| version.map_or(0, of);
-    let wanted = match &compare.target_union {
+fn compare_version(compare: &Compare, version: Option<&Version>) -> bool {
+    let actual = |field: fn(&Version) -> i64| version.map_or(0, field);
+    let expected = match &compare.target_union {
         Some(
             TargetUnion::Version(n)
             | TargetUnion::CreateRevision(n)
@@ -267,19 +267,19 @@ fn holds_for(compare: &Compare, version: Option<&Version>) -> bool {
         Some(TargetUnion::Value(_)) | None => 0,
     };
     // A union variant that does not match the target counts as zero.
-    let of = |fits: bool| if fits { wanted } else { 0 };
+    let operand = |matches_target: bool| if matches_target { expected } else { 0 };
     let union = compare.target_union.as_ref();
-    let Ok(target) = CompareTarget::try_from(compare.target) else { return holds_unknown(compare) };
+    let Ok(target) = CompareTarget::try_from(compare.target) else { return compare_unknown_target(compare) };
     let order = match target {
-        CompareTarget::Version => number(|v| v.version).cmp(&of(matches!(union, Some(TargetUnion::Version(_))))),
+        CompareTarget::Version => actual(|v| v.version).cmp(&operand(matches!(union, Some(TargetUnion::Version(_))))),
         CompareTarget::Create => {
-            number(|v| v.create_revision).cmp(&of(matches!(union, Some(TargetUnion::CreateRevision(_)))))
+            actual(|v| v.create_revision).cmp(&operand(matches!(union, Some(TargetUnion::CreateRevision(_)))))
         }
-        CompareTarget::Mod => number(|v| v.main).cmp(&of(matches!(union, Some(TargetUnion::ModRevision(_))))),
-        CompareTarget::Lease => number(|v| v.lease).cmp(&of(matches!(union, Some(TargetUnion::Lease(_))))),
+        CompareTarget::Mod => actual(|v| v.main).cmp(&operand(matches!(union, Some(TargetUnion::ModRevision(_))))),
+        CompareTarget::Lease => actual(|v| v.lease).cmp(&operand(matches!(union, Some(TargetUnion::Lease(_))))),
         CompareTarget::Value => {
-            let wanted: &[u8] = if let Some(TargetUnion::Value(value)) = union { value } else { b"" };
-            version.map_or_else(Bytes::new, |v| v.value.to_bytes())[..].cmp(wanted)
+            let expected: &[u8] = if let Some(TargetUnion::Value(value)) = union { value } else { b"" };
+            version.map_or_else(Bytes::new, |v| v.value.to_bytes())[..].cmp(expected)
         }
     };
     match CompareResult::try_from(compare.result) {
@@ -292,7 +292,7 @@ fn holds_for(compare: &Compare, version: Option<&Version>) -> bool {
 }
 
 /// An unknown target compares as equal.
-fn holds_unknown(compare: &Compare) -> bool {
+fn compare_unknown_target(compare: &Compare) -> bool {
     !matches!(
         CompareResult::try_from(compare.result),
         Ok(CompareResult::NotEqual | CompareResult::Greater | CompareResult::Less)
@@ -317,14 +317,14 @@ impl WriteTxn<'_> {
 
     fn run_put(&mut self, request: &PutRequest) -> PutResponse {
         let before = self.state().get(&request.key).cloned();
-        let kept = before.as_ref();
+        let current = before.as_ref();
         let value = if request.ignore_value {
-            kept.map_or_else(Bytes::new, |v| v.value.to_bytes())
+            current.map_or_else(Bytes::new, |v| v.value.to_bytes())
         } else {
             request.value.clone()
         };
-        let lease = if request.ignore_lease { kept.map_or(0, |v| v.lease) } else { request.lease };
-        let prev_kv = kept.filter(|_| request.prev_kv).map(|v| v.to_key_value());
+        let lease = if request.ignore_lease { current.map_or(0, |v| v.lease) } else { request.lease };
+        let prev_kv = current.filter(|_| request.prev_kv).map(|v| v.to_key_value());
         self.put(&request.key, before, value, lease, request.cause.as_ref());
         PutResponse { header: header(self.revision()), prev_kv }
     }
@@ -333,7 +333,7 @@ impl WriteTxn<'_> {
         let bounds = Bounds::new(request.key.clone(), &request.range_end);
         let mut prev_kvs = Vec::new();
         if request.prev_kv {
-            self.state().each_live(&bounds, &mut |version| prev_kvs.push(version.to_key_value()));
+            self.state().for_each_live(&bounds, &mut |version| prev_kvs.push(version.to_key_value()));
         }
         let deleted = self.delete(&bounds, request.cause.as_ref());
         DeleteRangeResponse { header: header(self.revision()), deleted, prev_kvs }

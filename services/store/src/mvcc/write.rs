@@ -64,7 +64,7 @@ impl<'a> WriteTxn<'a> {
     /// Deletes all keys in the bounds, and returns their count.
     pub(super) fn delete(&mut self, bounds: &Bounds, cause: Option<&Cause>) -> i64 {
         let mut found = Vec::new();
-        self.state.each_live(bounds, &mut |version| found.push(version.clone()));
+        self.state.for_each_live(bounds, &mut |version| found.push(version.clone()));
         for version in &found {
             self.delete_one(version, cause);
         }

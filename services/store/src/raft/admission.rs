@@ -1,11 +1,11 @@
 //! Decides when a member that started without data may take part in Raft.
 //!
-//! Raft assumes that a member never forgets a vote or an acknowledged entry. An empty member may be new, or its disk may
-//! have been wiped, and only the others can tell: the membership records which members have started.
+//! Raft assumes that a member never forgets a vote or an acknowledged entry. An empty member may be new, or its disk
+//! may have been wiped, and only the others can tell: the membership records which members have started.
 //!
 //! - It is new if a quorum responds and none of them has such a record. It takes part at once.
-//! - Otherwise it stays out until a leader is confirmed by a quorum without it. That leader is at least as recent as any
-//!   that it voted for, so it accepts entries from that one or a later one, and votes again once it has caught up.
+//! - Otherwise it stays out until a leader is confirmed by a quorum without it. That leader is at least as recent as
+//!   any that it voted for, so it accepts entries from that one or a later one, and votes again once it has caught up.
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -17,12 +17,12 @@ use trireme_proto::raft::v1 as pb;
 use super::discovery::{PROBE_TIMEOUT, Report};
 use super::types::{Member, Vote};
 use super::{Node, REQUEST_TIMEOUT, seed};
-use crate::data_dir::{self, JOINING};
+use crate::data_dir::{self, JOINING_FILE};
 use crate::error::Result;
 
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 
-/// How far a member takes part in Raft.
+/// The extent to which a member takes part in Raft.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub(super) enum Admission {
     /// It neither votes nor accepts entries.
@@ -34,12 +34,12 @@ pub(super) enum Admission {
 
 impl Node {
     /// Whether this member may vote and campaign.
-    pub(super) fn may_vote(&self) -> bool {
+    pub(super) fn can_vote(&self) -> bool {
         *self.0.admission.lock() == Admission::Admitted
     }
 
     /// Checks that this member may accept entries or a snapshot from `leader`.
-    pub(super) fn check_may_follow(&self, leader: &Vote) -> Result<(), Status> {
+    pub(super) fn check_can_follow(&self, leader: &Vote) -> Result<(), Status> {
         match *self.0.admission.lock() {
             Admission::Admitted => Ok(()),
             Admission::CatchingUp(confirmed) if *leader >= confirmed => Ok(()),
@@ -49,7 +49,7 @@ impl Node {
 
     /// Admits this member as soon as that is safe.
     pub(super) async fn admit(self) {
-        if self.may_vote() {
+        if self.can_vote() {
             return;
         }
         self.wait_until_safe().await;
@@ -68,8 +68,8 @@ impl Node {
                 tracing::warn!("this member has lost its data; it does not vote until it has caught up");
                 wiped = true;
             }
-            let listing = reports.iter().filter(|report| !omits(report, self.id())).count();
-            if !wiped && listing + 1 > initial.len() / 2 {
+            let peers_listing_self = reports.iter().filter(|report| !omits_member(report, self.id())).count();
+            if !wiped && peers_listing_self + 1 > initial.len() / 2 {
                 return;
             }
             let mut members = initial.clone();
@@ -77,14 +77,14 @@ impl Node {
             if let Some((leader, index)) = self.confirmed_leader(&members).await {
                 return self.catch_up(leader, index).await;
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
 
     /// Finds a leader that a quorum confirms now, and its read index.
     async fn confirmed_leader(&self, members: &BTreeMap<u64, Member>) -> Option<(Vote, u64)> {
         let others = members.iter().filter(|(id, _)| **id != self.id());
-        let mut attempts: FuturesUnordered<_> = others.map(|(id, member)| self.confirm(*id, member)).collect();
+        let mut attempts: FuturesUnordered<_> = others.map(|(id, member)| self.confirm_leader(*id, member)).collect();
         while let Ok(Some(attempt)) = tokio::time::timeout(PROBE_TIMEOUT, attempts.next()).await {
             if let Ok(leader) = attempt {
                 return Some(leader);
@@ -93,7 +93,7 @@ impl Node {
         None
     }
 
-    async fn confirm(&self, id: u64, member: &Member) -> Result<(Vote, u64)> {
+    async fn confirm_leader(&self, id: u64, member: &Member) -> Result<(Vote, u64)> {
         let (mut client, cluster_id) = (self.0.peers.client(id, member)?, self.cluster_id());
         let read = client.read_index(pb::ReadIndexRequest { cluster_id }).await?.into_inner();
         // An ID that was derived from the flags is wrong for a member that was added later.
@@ -103,32 +103,34 @@ impl Node {
 
     async fn catch_up(&self, leader: Vote, index: u64) {
         *self.0.admission.lock() = Admission::CatchingUp(leader);
-        // The first condition shows that a leader sends entries, so it relies on no acknowledgement from before the loss.
-        // The second fetches whatever was committed with such acknowledgements.
-        while self.applied(index, Instant::now() + REQUEST_TIMEOUT).await.is_err() || self.read_index().await.is_err() {
-            tokio::time::sleep(RETRY).await;
+        // The first condition shows that a leader is sending entries, so it does not rely on acknowledgements from
+        // before the data loss. The second fetches the entries that were committed with such acknowledgements.
+        while self.wait_applied(index, Instant::now() + REQUEST_TIMEOUT).await.is_err()
+            || self.read_index().await.is_err()
+        {
+            tokio::time::sleep(RETRY_INTERVAL).await;
         }
         tracing::info!("this member has caught up");
     }
 
     async fn finish_admission(&self) -> Result<()> {
         let dir = self.0.settings.data_dir.clone();
-        tokio::task::spawn_blocking(move || data_dir::remove_durably(&dir, JOINING)).await??;
+        tokio::task::spawn_blocking(move || data_dir::remove_durably(&dir, JOINING_FILE)).await??;
         // A snapshot transfer pauses elections, and then restores the setting that it found.
-        let _no_transfer = self.0.receiving.lock().await;
+        let _no_transfer = self.0.snapshot_lock.lock().await;
         *self.0.admission.lock() = Admission::Admitted;
         self.raft().runtime_config().elect(true);
         self.initialize().await
     }
 }
 
-/// Whether the reporting member knows that `id` once had data. Every member of a restored cluster had.
+/// Whether the reporting member knows that `id` once had data. This holds for all members of a restored cluster.
 fn has_started(report: &Report, id: u64) -> bool {
     let is_restored = *report.effective.log_id() == Some(seed::log_id());
     is_restored || report.effective.membership().get_node(&id).is_some_and(Member::has_started)
 }
 
 /// Whether the reporting member has a membership without `id`.
-fn omits(report: &Report, id: u64) -> bool {
+fn omits_member(report: &Report, id: u64) -> bool {
     report.effective.log_id().is_some() && report.effective.membership().get_node(&id).is_none()
 }

@@ -6,10 +6,10 @@ use super::types::Proposal;
 use crate::error::{Error, Result};
 
 /// The maximum commands and bytes per batch.
-const BATCH_COMMANDS: usize = 512;
-const BATCH_BYTES: usize = 512 << 10;
+const MAX_BATCH_COMMANDS: usize = 512;
+const MAX_BATCH_BYTES: usize = 512 << 10;
 /// A queue's capacity; further commands are rejected.
-const CAPACITY: usize = 8192;
+const QUEUE_CAPACITY: usize = 8192;
 
 /// A command that the leader has committed and applied.
 #[derive(Debug)]
@@ -36,12 +36,12 @@ pub(super) struct Batches {
 }
 
 pub(super) fn queue() -> (Queue, Batches) {
-    let (sender, queue) = mpsc::channel(CAPACITY);
+    let (sender, queue) = mpsc::channel(QUEUE_CAPACITY);
     (Queue(sender), Batches { queue, next: None })
 }
 
 impl Queue {
-    /// Queues a command at once, and returns its future result.
+    /// Queues a command immediately, and returns a future for its result.
     pub(super) fn submit(&self, proposal: Proposal) -> impl Future<Output = Result<Committed>> + use<> {
         let (responder, result) = oneshot::channel();
         let queued = self.0.try_send((proposal, responder)).map_err(|_| Error::TooManyRequests);
@@ -61,8 +61,8 @@ impl Batches {
         self.next.is_some()
     }
 
-    /// Takes as many of the queued commands as fit into a batch. Those of cancelled or timed-out requests are dropped, so
-    /// the batch may be empty.
+    /// Takes as many of the queued commands as fit into a batch. Those of cancelled or timed-out requests are dropped,
+    /// so the batch may be empty.
     pub(super) fn take(&mut self) -> (Vec<Proposal>, Vec<Responder>) {
         let (mut proposals, mut responders, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some((proposal, responder)) = self.next.take().or_else(|| self.queue.try_recv().ok()) {
@@ -70,7 +70,7 @@ impl Batches {
                 continue;
             }
             bytes += proposal.command.len();
-            if proposals.len() == BATCH_COMMANDS || (bytes > BATCH_BYTES && !proposals.is_empty()) {
+            if proposals.len() == MAX_BATCH_COMMANDS || (bytes > MAX_BATCH_BYTES && !proposals.is_empty()) {
                 self.next = Some((proposal, responder));
                 break;
             }
@@ -88,17 +88,17 @@ mod tests {
     #[tokio::test]
     async fn batches_keep_the_order_and_the_limits() {
         let (queue, mut batches) = queue();
-        let sizes = [vec![BATCH_BYTES + 1, BATCH_BYTES - 1, 1], vec![1; BATCH_COMMANDS + 1]].concat();
+        let sizes = [vec![MAX_BATCH_BYTES + 1, MAX_BATCH_BYTES - 1, 1], vec![1; MAX_BATCH_COMMANDS + 1]].concat();
         let submit = |size: &usize| queue.submit(Proposal { traceparent: "".into(), command: vec![0; *size].into() });
         // The command of a cancelled request is not proposed.
         drop(submit(&7));
         let _waiting: Vec<_> = sizes.iter().map(submit).collect();
         drop(queue);
-        let mut taken: Vec<Vec<usize>> = Vec::new();
+        let mut batch_sizes: Vec<Vec<usize>> = Vec::new();
         while batches.ready().await {
-            taken.push(batches.take().0.iter().map(|proposal| proposal.command.len()).collect());
+            batch_sizes.push(batches.take().0.iter().map(|proposal| proposal.command.len()).collect());
         }
-        assert_eq!(taken.iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, BATCH_COMMANDS, 1]);
-        assert_eq!(taken.concat(), sizes);
+        assert_eq!(batch_sizes.iter().map(Vec::len).collect::<Vec<_>>(), [1, 2, MAX_BATCH_COMMANDS, 1]);
+        assert_eq!(batch_sizes.concat(), sizes);
     }
 }

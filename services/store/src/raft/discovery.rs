@@ -26,7 +26,7 @@ pub(super) struct Report {
     /// The latest membership in its log.
     pub(super) effective: StoredMembership,
     pub(super) committed: StoredMembership,
-    pub(super) may_vote: bool,
+    pub(super) can_vote: bool,
 }
 
 /// The result of querying a member.
@@ -45,16 +45,16 @@ impl Peers {
                 identity: Identity { cluster_id: response.cluster_id, member_id: response.member_id },
                 effective: stored_membership_from_proto(response.effective.unwrap_or_default()),
                 committed: stored_membership_from_proto(response.committed.unwrap_or_default()),
-                may_vote: response.may_vote,
+                can_vote: response.may_vote,
             })),
             Err(Error::Member(status)) if status.code() == Code::Unimplemented => Probe::Legacy,
             Err(error) => Probe::Unreachable(error),
         }
     }
 
-    /// Queries all members except `me` concurrently.
-    async fn probe_others(&self, me: u64, members: &BTreeMap<u64, Member>) -> Vec<Probe> {
-        let others = members.iter().filter(|(id, _)| **id != me);
+    /// Queries all members except `local_id` concurrently.
+    async fn probe_others(&self, local_id: u64, members: &BTreeMap<u64, Member>) -> Vec<Probe> {
+        let others = members.iter().filter(|(id, _)| **id != local_id);
         join_all(others.map(|(id, member)| self.probe(*id, member))).await
     }
 }
@@ -68,7 +68,7 @@ impl Node {
             member_id: self.id(),
             effective: Some(stored_membership_to_proto(&effective)),
             committed: Some(stored_membership_to_proto(&committed)),
-            may_vote: self.may_vote(),
+            may_vote: self.can_vote(),
         })
     }
 
@@ -83,20 +83,20 @@ impl Node {
     }
 }
 
-/// Finds the identity under which a running cluster lists the peer URLs of `members[me]`. Returns `None` if the members
-/// that respond predate membership changes, in which case the identity follows from the flags.
+/// Finds the identity under which a running cluster lists the peer URLs of `members[local_id]`. Returns `None` if the
+/// members that respond predate membership changes, in which case the identity follows from the flags.
 pub(crate) async fn discover(
-    me: u64,
+    local_id: u64,
     members: &BTreeMap<u64, Member>,
     tls: Option<Arc<rustls::ClientConfig>>,
 ) -> Result<Option<Identity>> {
-    let urls = members.get(&me).map(|member| member.peer_urls.clone()).unwrap_or_default();
+    let urls = members.get(&local_id).map(|member| member.peer_urls.clone()).unwrap_or_default();
     let peers = Peers::new(0, tls, 0);
     let deadline = Instant::now() + DISCOVERY_TIMEOUT;
     loop {
         let (mut reports, mut legacy) = (Vec::new(), false);
         let mut reason = "--initial-cluster lists no other member".to_owned();
-        for probe in peers.probe_others(me, members).await {
+        for probe in peers.probe_others(local_id, members).await {
             match probe {
                 Probe::Reported(report) => reports.push(report),
                 Probe::Legacy => legacy = true,

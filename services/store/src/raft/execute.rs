@@ -49,7 +49,7 @@ fn for_each_put(txn: &mut TxnRequest, visit: &mut impl FnMut(&mut PutRequest)) {
 pub(super) fn execute(state: &mut State, command: pb::Command, index: u64) -> Result<(pb::Reply, Changes)> {
     let op = command.op.ok_or_else(|| Error::Corrupt("empty command".into()))?;
     check_alarms(state, &op)?;
-    let (answer, changes) = match op {
+    let (result, changes) = match op {
         Op::Txn(txn) => {
             let (response, changes) = state.txn(&txn)?;
             (Some(Answer::Txn(response)), changes)
@@ -68,51 +68,51 @@ pub(super) fn execute(state: &mut State, command: pb::Command, index: u64) -> Re
         }
         Op::LeaseGrant(grant) => (Some(Answer::LeaseGrant(grant_lease(state, &grant, index)?)), None),
         Op::LeaseRevoke(revoke) => {
-            let same = |lease: &Lease| !revoke.expired || lease.granted == revoke.granted;
-            if !state.leases.get(&revoke.id).is_some_and(same) {
+            let is_same_grant = |lease: &Lease| !revoke.expired || lease.grant_index == revoke.granted;
+            if !state.leases.get(&revoke.id).is_some_and(is_same_grant) {
                 return Err(Error::LeaseNotFound);
             }
             (None, state.revoke(revoke.id)?)
         }
         Op::Alarm(alarm) => (Some(Answer::Alarm(set_alarm(state, &alarm))), None),
-        Op::Founding(founding) => {
+        Op::Founding(init) => {
             // Two leaders may each have proposed one; the first wins.
             if state.incarnation.is_empty() {
-                state.incarnation = founding.incarnation.into();
+                state.incarnation = init.incarnation.into();
             }
             (None, None)
         }
     };
-    Ok((pb::Reply { error: 0, revision: state.revision, answer }, changes))
+    Ok((pb::Reply { error: 0, revision: state.revision, answer: result }, changes))
 }
 
 fn check_alarms(state: &State, op: &Op) -> Result<()> {
-    let raised = |kind: AlarmType| state.alarms.iter().any(|(_, k)| *k == kind as i32);
+    let is_raised = |kind: AlarmType| state.alarms.iter().any(|(_, k)| *k == kind as i32);
     if state.alarms.is_empty() || matches!(op, Op::Alarm(_)) {
         return Ok(());
     }
-    if raised(AlarmType::Corrupt) {
+    if is_raised(AlarmType::Corrupt) {
         return Err(Error::CorruptCluster);
     }
     let grows = match op {
         Op::Put(_) | Op::LeaseGrant(_) => true,
-        Op::Txn(txn) => mvcc::puts_something(txn),
+        Op::Txn(txn) => mvcc::has_put(txn),
         _ => false,
     };
-    if grows && raised(AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
+    if grows && is_raised(AlarmType::Nospace) { Err(Error::NoSpace) } else { Ok(()) }
 }
 
 fn grant_lease(state: &mut State, grant: &LeaseGrantRequest, index: u64) -> Result<LeaseGrantResponse> {
     if state.leases.contains_key(&grant.id) {
         return Err(Error::LeaseExists);
     }
-    state.leases.insert(grant.id, Lease { ttl: grant.ttl, granted: index, keys: OrdSet::new() });
+    state.leases.insert(grant.id, Lease { ttl: grant.ttl, grant_index: index, keys: OrdSet::new() });
     Ok(LeaseGrantResponse { header: None, id: grant.id, ttl: grant.ttl, error: String::new() })
 }
 
 fn set_alarm(state: &mut State, request: &AlarmRequest) -> AlarmResponse {
     let alarm = (request.member_id, request.alarm);
-    let shown = match request.action() {
+    let is_affected = match request.action() {
         AlarmAction::Get => false,
         AlarmAction::Activate => {
             state.alarms.insert(alarm);
@@ -120,7 +120,7 @@ fn set_alarm(state: &mut State, request: &AlarmRequest) -> AlarmResponse {
         }
         AlarmAction::Deactivate => state.alarms.remove(&alarm).is_some(),
     };
-    let alarms = shown.then_some(AlarmMember { member_id: alarm.0, alarm: alarm.1 });
+    let alarms = is_affected.then_some(AlarmMember { member_id: alarm.0, alarm: alarm.1 });
     AlarmResponse { header: None, alarms: alarms.into_iter().collect() }
 }
 

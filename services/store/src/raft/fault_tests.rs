@@ -22,11 +22,11 @@ use super::types::{LogId, SnapshotMeta, Vote, meta_to_proto, vote_to_proto};
 use super::{Member, Node, PeerService, Settings};
 use crate::mvcc::{State, write_snapshot};
 
-const CLUSTER: u64 = 7;
+const CLUSTER_ID: u64 = 7;
 const SNAPSHOT_INDEX: u64 = 71;
 /// Higher than any term that the member reaches by campaigning.
 const SNAPSHOT_TERM: u64 = 1_000_000;
-const ELECTION: Duration = Duration::from_millis(240);
+const ELECTION_TIMEOUT: Duration = Duration::from_millis(240);
 
 /// Starts member 1 of two. Member 2 is at `peer`.
 async fn start(dir: &Path, peer: Option<&str>) -> Node {
@@ -34,12 +34,12 @@ async fn start(dir: &Path, peer: Option<&str>) -> Node {
     let settings = Settings {
         data_dir: dir.into(),
         id: 1,
-        cluster_id: CLUSTER,
-        me: Member::default(),
+        cluster_id: CLUSTER_ID,
+        local_member: Member::default(),
         members: [(1, Member::default()), (2, peer)].into(),
-        bootstraps: true,
-        heartbeat: ELECTION / 5,
-        election: ELECTION,
+        is_initial_member: true,
+        heartbeat_interval: ELECTION_TIMEOUT / 5,
+        election_timeout: ELECTION_TIMEOUT,
         snapshot_entries: 1000,
         tls: None,
     };
@@ -69,9 +69,9 @@ fn snapshot() -> pb::SnapshotChunk {
         snapshot_id: String::new(),
     });
     let mut data = Vec::new();
-    write_snapshot(&State::default(), meta.clone(), CLUSTER, &mut data).unwrap();
+    write_snapshot(&State::default(), meta.clone(), CLUSTER_ID, &mut data).unwrap();
     let vote = vote_to_proto(&Vote::new_committed(SNAPSHOT_TERM, 2));
-    pb::SnapshotChunk { cluster_id: CLUSTER, vote: Some(vote), meta: Some(meta), data: data.into(), target: 1 }
+    pb::SnapshotChunk { cluster_id: CLUSTER_ID, vote: Some(vote), meta: Some(meta), data: data.into(), target: 1 }
 }
 
 async fn install(node: &Node, chunk: pb::SnapshotChunk) -> Result<(), Status> {
@@ -116,10 +116,11 @@ async fn a_member_restarts_between_install_and_purge() {
 async fn a_truncated_or_corrupt_transfer_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let node = start(dir.path(), None).await;
-    let whole = snapshot().data;
-    let mut corrupt = whole.to_vec();
+    let intact = snapshot().data;
+    let mut corrupt = intact.to_vec();
     *corrupt.last_mut().unwrap() ^= 1;
-    for data in [whole.slice(..whole.len() - 1), whole.slice(..whole.len() / 2), whole.slice(..0), corrupt.into()] {
+    for data in [intact.slice(..intact.len() - 1), intact.slice(..intact.len() / 2), intact.slice(..0), corrupt.into()]
+    {
         install(&node, pb::SnapshotChunk { data, ..snapshot() }).await.unwrap_err();
         assert_eq!((node.is_running(), node.0.log.last_index()), (true, 0));
     }
@@ -136,10 +137,10 @@ async fn a_member_does_not_campaign_during_a_transfer() {
     let (finish, rest) = tokio::sync::mpsc::channel(1);
     let chunks = tokio_stream::once(snapshot()).chain(tokio_stream::wrappers::ReceiverStream::new(rest));
     let transfer = tokio::spawn(async move { client.install_snapshot(chunks).await });
-    poll::holds("the transfer starts", || node.0.receiving.try_lock().is_err()).await.unwrap();
+    poll::holds("the transfer starts", || node.0.snapshot_lock.try_lock().is_err()).await.unwrap();
     let term = async || node.raft().with_raft_state(|state| state.vote_ref().leader_id.term).await.unwrap();
     let before = term().await;
-    tokio::time::sleep(2 * ELECTION).await;
+    tokio::time::sleep(2 * ELECTION_TIMEOUT).await;
     assert_eq!(term().await, before);
     drop(finish);
     transfer.await.unwrap().unwrap();
@@ -153,7 +154,7 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
     let peer = serve(Routes::new(PeerServer::new(Follower { stalled: stalled.clone() }))).await;
     let node = start(dir.path(), Some(&peer)).await;
     node.initialize().await.unwrap();
-    poll::holds("the cluster is founded", || !node.view().state.incarnation.is_empty()).await.unwrap();
+    poll::holds("the cluster is bootstrapped", || !node.view().state.incarnation.is_empty()).await.unwrap();
     node.propose(pb::command::Op::LeaseGrant(LeaseGrantRequest { id: 5, ttl: 600 })).await.unwrap();
     let written = node.view().applied;
     node.stop().await;
@@ -163,10 +164,10 @@ async fn a_restarted_leader_reads_its_last_acknowledged_write() {
     let (index, _) = node.read_index_local().await.unwrap();
     assert!(index >= written, "read index {index} misses the acknowledged entry {written}");
     let resume = async {
-        tokio::time::sleep(ELECTION).await;
+        tokio::time::sleep(ELECTION_TIMEOUT).await;
         stalled.store(false, Ordering::Relaxed);
     };
-    let (lease, ()) = tokio::join!(node.lease_time(5, true), resume);
+    let (lease, ()) = tokio::join!(node.lease_ttl(5, true), resume);
     assert_eq!(lease.unwrap().map(|time| time.granted), Some(600));
 }
 

@@ -12,7 +12,7 @@ use trireme_proto::forward::v1::{Outcome, ProposeAllRequest, ProposeAllResponse}
 use trireme_proto::raft::v1 as pb;
 
 use super::batching::{Batches, Committed};
-use super::network::{MESSAGE_BYTES, was_not_sent};
+use super::network::{MAX_PEER_MESSAGE_BYTES, was_not_sent};
 use super::types::{Proposal, proposal_from_proto, proposal_to_proto};
 use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
@@ -28,9 +28,9 @@ type LeaderResponse = Result<pb::ProposeResponse, Status>;
 impl Node {
     /// Runs until the queue is closed. The result [`Error::NotLeader`] means that nothing was written.
     pub(super) async fn forward_writes(self, mut batches: Batches) {
-        let slots = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
+        let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT));
         while batches.ready().await {
-            let Ok(slot) = slots.clone().acquire_owned().await else { return };
+            let Ok(permit) = permits.clone().acquire_owned().await else { return };
             let (node, (proposals, responders)) = (self.clone(), batches.take());
             if proposals.is_empty() {
                 continue;
@@ -38,7 +38,7 @@ impl Node {
             tokio::spawn(async move {
                 let results = node.forward(&proposals).await;
                 let results = results.unwrap_or_else(|error| proposals.iter().map(|_| Err(error.clone())).collect());
-                drop(slot);
+                drop(permit);
                 for (responder, result) in responders.into_iter().zip(results) {
                     let _ = responder.send(result);
                 }
@@ -55,7 +55,7 @@ impl Node {
                 ProposeAllRequest { cluster_id, proposals: proposals.iter().map(proposal_to_proto).collect() };
             let mut client = ForwardClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
             match client.propose_all(request).await {
-                Ok(response) => Ok(response.into_inner().outcomes.into_iter().map(response_of).collect()),
+                Ok(response) => Ok(response.into_inner().outcomes.into_iter().map(from_outcome).collect()),
                 // The leader runs an earlier version.
                 Err(status) if status.code() == Code::Unimplemented => {
                     let calls = proposals.iter().map(|proposal| {
@@ -68,12 +68,13 @@ impl Node {
                 Err(status) => Err(status),
             }
         };
-        let responses = self.await_response(leader, Instant::now() + REQUEST_TIMEOUT, call).await?.map_err(failure)?;
-        Ok(responses.into_iter().map(|response| response.map_err(failure)?.try_into()).collect())
+        let responses =
+            self.await_response(leader, Instant::now() + REQUEST_TIMEOUT, call).await?.map_err(forwarding_error)?;
+        Ok(responses.into_iter().map(|response| response.map_err(forwarding_error)?.try_into()).collect())
     }
 }
 
-fn failure(status: Status) -> Error {
+fn forwarding_error(status: Status) -> Error {
     match status.code() {
         Code::FailedPrecondition => Error::NotLeader,
         _ if was_not_sent(&status) => Error::NotLeader,
@@ -91,7 +92,7 @@ pub(crate) struct ForwardService(Node);
 
 impl ForwardService {
     pub(crate) fn server(node: Node) -> ForwardServer<Self> {
-        ForwardServer::new(Self(node)).max_decoding_message_size(MESSAGE_BYTES)
+        ForwardServer::new(Self(node)).max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
     }
 }
 
@@ -107,7 +108,7 @@ impl Forward for ForwardService {
             proposals.into_iter().map(|proposal| queue.submit(proposal_from_proto(proposal))).collect();
         let mut outcomes = Vec::with_capacity(results.len());
         for result in results {
-            outcomes.push(outcome_of(result.await));
+            outcomes.push(to_outcome(result.await));
         }
         Ok(Response::new(ProposeAllResponse { outcomes }))
     }
@@ -133,14 +134,14 @@ impl TryFrom<pb::ProposeResponse> for Committed {
     }
 }
 
-fn outcome_of(result: Result<Committed>) -> Outcome {
+fn to_outcome(result: Result<Committed>) -> Outcome {
     match result.map_err(Status::from) {
         Ok(committed) => Outcome { response: Some(committed.into()), ..Outcome::default() },
         Err(status) => Outcome { response: None, code: status.code().into(), message: status.message().to_owned() },
     }
 }
 
-fn response_of(Outcome { response, code, message }: Outcome) -> LeaderResponse {
+fn from_outcome(Outcome { response, code, message }: Outcome) -> LeaderResponse {
     response.ok_or_else(|| Status::new(code.into(), message))
 }
 
@@ -148,17 +149,17 @@ fn response_of(Outcome { response, code, message }: Outcome) -> LeaderResponse {
 mod tests {
     use super::*;
 
-    fn received(result: Result<Committed>) -> Result<Committed> {
-        response_of(outcome_of(result)).map_err(failure)?.try_into()
+    fn round_trip(result: Result<Committed>) -> Result<Committed> {
+        from_outcome(to_outcome(result)).map_err(forwarding_error)?.try_into()
     }
 
     #[test]
     fn only_a_write_that_was_not_proposed_is_retried() {
         for error in [Error::NotLeader, Error::TooManyRequests, Error::LeaderChanged] {
-            assert_eq!(received(Err(error.clone())).err(), Some(error));
+            assert_eq!(round_trip(Err(error.clone())).err(), Some(error));
         }
-        assert_eq!(received(Err(Error::Stopped)).err(), Some(Error::LeaderFailed));
-        let rejected = received(Ok(Committed { index: 7, term: 2, outcome: Err(Error::LeaseNotFound) })).unwrap();
+        assert_eq!(round_trip(Err(Error::Stopped)).err(), Some(Error::LeaderFailed));
+        let rejected = round_trip(Ok(Committed { index: 7, term: 2, outcome: Err(Error::LeaseNotFound) })).unwrap();
         assert_eq!((rejected.index, rejected.term, rejected.outcome), (7, 2, Err(Error::LeaseNotFound)));
     }
 }

@@ -1,4 +1,5 @@
-//! The Raft log. Entries since the last snapshot are stored in the [`wal`](super::wal), and the latest are cached in memory.
+//! The Raft log. Entries since the last snapshot are stored in the [`wal`](super::wal), and the latest are cached in
+//! memory.
 //!
 //! One thread owns the files and performs group commits: one frame and one fsync for all waiting writes.
 use std::fmt::Debug;
@@ -15,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use trireme_proto::raft::v1 as pb;
 
-use super::snapshot_store::{Damaged, DurableIndex};
+use super::snapshot_store::{DamagedSnapshot, DurableIndex};
 use super::types::{
     Entry, LogId, StorageError, TypeConfig, Vote, entry_size, entry_to_proto, log_id_to_proto, vote_to_proto,
 };
@@ -23,7 +24,7 @@ use super::wal::{Contents, Locations, Wal};
 use crate::error::{Error, Result};
 
 /// The approximate size in bytes of the entries in one replication message.
-const READ_BYTES: usize = 512 << 10;
+const MAX_READ_BYTES: usize = 512 << 10;
 
 enum Write {
     /// With the commit index, which is only a hint for the next startup and so needs no write of its own.
@@ -49,13 +50,13 @@ impl Log {
     pub(crate) fn open(
         dir: &Path,
         snapshot: Option<LogId>,
-        damaged: &[Damaged],
+        damaged: &[DamagedSnapshot],
         durable: DurableIndex,
     ) -> Result<Self> {
         let (wal, contents) = Wal::open(dir, snapshot, damaged)?;
         let (bytes, locations) = (Arc::new(AtomicUsize::new(total_size(&contents))), wal.locations());
         let (writes, queue) = mpsc::channel();
-        std::thread::Builder::new().name("store-wal".into()).spawn(move || write_all(wal, &queue))?;
+        std::thread::Builder::new().name("store-wal".into()).spawn(move || run_writer(wal, &queue))?;
         Ok(Self { contents: Arc::new(Mutex::new(contents)), locations, bytes, writes, durable })
     }
 
@@ -84,8 +85,8 @@ impl Log {
         let contents = self.contents.lock();
         // Most entries are usually after it, so the others are subtracted.
         let others = contents.sizes().take_while(|(id, _)| id.index <= index);
-        let all = (self.bytes(), contents.evicted.len() + contents.entries.len());
-        others.fold(all, |(bytes, count), (_, size)| (bytes - size, count - 1))
+        let total = (self.bytes(), contents.evicted.len() + contents.entries.len());
+        others.fold(total, |(bytes, count), (_, size)| (bytes - size, count - 1))
     }
 
     /// The last index that can be purged while retaining the latest entries, up to `bytes` and `count`.
@@ -104,10 +105,10 @@ impl Log {
     pub(crate) fn evict(&self, applied: u64, bytes: usize) {
         let mut contents = self.contents.lock();
         let mut cached = self.bytes() - contents.evicted.iter().map(|(_, size)| size).sum::<usize>();
-        let may_evict =
+        let is_evictable =
             |entry: &mut Entry| entry.log_id.index <= applied && self.locations.contains(entry.log_id.index);
         while cached > bytes
-            && let Some(entry) = contents.entries.pop_front_if(may_evict)
+            && let Some(entry) = contents.entries.pop_front_if(is_evictable)
         {
             cached -= entry_size(&entry);
             contents.evicted.push_back((entry.log_id, entry_size(&entry)));
@@ -146,9 +147,9 @@ impl Log {
         self.writes.send(write).map_err(|_| Error::Ended("the WAL writer has stopped".into()))
     }
 
-    async fn write(&self, make: impl FnOnce(oneshot::Sender<Result<()>>) -> Write) -> Result<()> {
+    async fn write(&self, make_write: impl FnOnce(oneshot::Sender<Result<()>>) -> Write) -> Result<()> {
         let (done, written) = oneshot::channel();
-        self.send(make(done))?;
+        self.send(make_write(done))?;
         written.await.map_err(|_| Error::Ended("the WAL writer has stopped".into()))?
     }
 
@@ -163,9 +164,9 @@ fn total_size(contents: &Contents) -> usize {
 
 /// The writer thread. It exits when the last handle is dropped, or at the first failed write, since the disk's contents
 /// are unknown after a failed fsync.
-fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
+fn run_writer(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
     while let Ok(first) = queue.recv() {
-        let (mut frame, mut flushed, mut done) = (pb::LogFrame::default(), Vec::new(), Vec::new());
+        let (mut frame, mut flushed, mut waiters) = (pb::LogFrame::default(), Vec::new(), Vec::new());
         let mut next = Some(first);
         let mut result = Ok(());
         while let Some(write) = next {
@@ -177,11 +178,11 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
                 }
                 Write::Vote(vote, sender) => {
                     frame.vote = Some(vote);
-                    done.push(sender);
+                    waiters.push(sender);
                 }
                 Write::Purge(id, sender) => {
                     frame.purged = Some(id);
-                    done.push(sender);
+                    waiters.push(sender);
                 }
                 Write::Truncate(id, sender) => {
                     // In a frame a truncation comes before the entries.
@@ -189,7 +190,7 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
                         result = result.and_then(|()| wal.write(&std::mem::take(&mut frame)));
                     }
                     frame.truncate = Some(id);
-                    done.push(sender);
+                    waiters.push(sender);
                 }
             }
             next = queue.try_recv().ok();
@@ -200,7 +201,7 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
         for callback in flushed {
             callback.log_io_completed(result.clone().map_err(std::io::Error::other));
         }
-        for sender in done {
+        for sender in waiters {
             let _ = sender.send(result.clone());
         }
         if let Err(error) = result {
@@ -210,7 +211,7 @@ fn write_all(mut wal: Wal, queue: &mpsc::Receiver<Write>) {
     }
 }
 
-fn failed(error: Error) -> StorageError {
+fn write_failed(error: Error) -> StorageError {
     StorageIOError::write_logs(openraft::AnyError::new(&error)).into()
 }
 
@@ -237,7 +238,7 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<Entry>, StorageError> {
-        self.read(start..end, READ_BYTES).await.map_err(read_failed)
+        self.read(start..end, MAX_READ_BYTES).await.map_err(read_failed)
     }
 }
 
@@ -254,7 +255,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.write(|done| Write::Vote(vote_to_proto(vote), done)).await.map_err(failed)?;
+        self.write(|done| Write::Vote(vote_to_proto(vote), done)).await.map_err(write_failed)?;
         self.contents.lock().vote = Some(*vote);
         Ok(())
     }
@@ -287,7 +288,7 @@ impl RaftLogStorage<TypeConfig> for Log {
             }
             contents.committed.as_ref().map(log_id_to_proto)
         };
-        self.send(Write::Append(encoded, committed, callback)).map_err(failed)
+        self.send(Write::Append(encoded, committed, callback)).map_err(write_failed)
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
@@ -296,19 +297,19 @@ impl RaftLogStorage<TypeConfig> for Log {
             contents.truncate(log_id.index);
             self.recount(&contents);
         }
-        self.write(|done| Write::Truncate(log_id_to_proto(&log_id), done)).await.map_err(failed)
+        self.write(|done| Write::Truncate(log_id_to_proto(&log_id), done)).await.map_err(write_failed)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         // openraft purges without waiting for the snapshot that it has just handed to the state machine.
         if self.durable.wait_for(|index| *index >= Some(log_id.index)).await.is_err() {
-            return Err(failed(Error::Ended("snapshot install failed; the log was not purged".into())));
+            return Err(write_failed(Error::Ended("snapshot install failed; the log was not purged".into())));
         }
         {
             let mut contents = self.contents.lock();
             contents.purge(log_id);
             self.recount(&contents);
         }
-        self.write(|done| Write::Purge(log_id_to_proto(&log_id), done)).await.map_err(failed)
+        self.write(|done| Write::Purge(log_id_to_proto(&log_id), done)).await.map_err(write_failed)
     }
 }

@@ -1,7 +1,7 @@
 //! The state machine: applies committed entries, publishes the results, and builds and installs snapshots.
 //!
-//! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply task
-//! owns it; other tasks see [`View`]s and [`Applied`] revisions.
+//! The state is in memory, and is restored at startup from the latest snapshot and the log after it. openraft's apply
+//! task owns it; other tasks see [`View`]s and [`Applied`] revisions.
 use std::io::{BufReader, Seek};
 use std::path::Path;
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use trireme_telemetry::attributes::REVISION;
 
 use super::execute;
 use super::paced_file::PacedFile;
-use super::snapshot_store::{Damaged, DurableIndex, SnapshotStore};
+use super::snapshot_store::{DamagedSnapshot, DurableIndex, SnapshotStore};
 use super::types::{Batch, Entry, LogId, Outcomes, Proposal, SnapshotMeta, StorageError, StoredMembership, TypeConfig};
-use crate::data_dir::create_own;
+use crate::data_dir::create_private;
 use crate::error::{Error, Result};
 use crate::mvcc::{Change, State};
 
 /// How many revisions a consumer may lag before it must read them from a view.
 const RECENT_REVISIONS: usize = 4096;
 /// After a compaction, the number of revisions to trim with each batch.
-const TRIM_STEP: usize = 2000;
+const TRIM_BATCH_REVISIONS: usize = 2000;
 
 /// An immutable copy of the state after a log entry.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +48,7 @@ pub(crate) struct Applied {
 
 /// The state machine's output channels.
 #[derive(Debug, Clone)]
-pub(crate) struct Outlet {
+pub(crate) struct ChangeFeed {
     /// The latest view. A revision is sent to `recent` before it appears in a view.
     pub views: watch::Receiver<Arc<View>>,
     /// Revisions as they are applied.
@@ -56,30 +56,30 @@ pub(crate) struct Outlet {
 }
 
 /// The state machine.
-pub(crate) struct Machine {
+pub(crate) struct StateMachine {
     state: State,
     applied: Option<LogId>,
     membership: StoredMembership,
     views: watch::Sender<Arc<View>>,
     recent: broadcast::Sender<Arc<Applied>>,
     store: SnapshotStore,
-    damaged: Vec<Damaged>,
+    damaged: Vec<DamagedSnapshot>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
     traced_until: u64,
 }
 
-impl Machine {
+impl StateMachine {
     /// Loads the latest valid snapshot in a directory. The log must cover any later, damaged ones, which
-    /// [`Machine::damaged`] lists.
-    pub(crate) fn open(dir: &Path, cluster_id: u64) -> Result<(Self, Outlet)> {
+    /// [`StateMachine::damaged`] lists.
+    pub(crate) fn open(dir: &Path, cluster_id: u64) -> Result<(Self, ChangeFeed)> {
         let store = SnapshotStore::open(dir, cluster_id)?;
         let (state, meta, damaged) = store.load_newest()?;
         let applied = meta.last_log_id;
-        let (views, seen) = watch::channel(Arc::new(view_of(&state, applied)));
+        let (views, views_rx) = watch::channel(Arc::new(view_of(&state, applied)));
         let recent = broadcast::Sender::new(RECENT_REVISIONS);
-        let outlet = Outlet { views: seen, recent: recent.clone() };
+        let feed = ChangeFeed { views: views_rx, recent: recent.clone() };
         let membership = meta.last_membership;
-        Ok((Self { state, applied, membership, views, recent, store, damaged, traced_until: 0 }, outlet))
+        Ok((Self { state, applied, membership, views, recent, store, damaged, traced_until: 0 }, feed))
     }
 
     /// The last applied entry.
@@ -93,7 +93,7 @@ impl Machine {
     }
 
     /// Unreadable snapshots that are later than the loaded one, newest first.
-    pub(crate) fn damaged(&self) -> &[Damaged] {
+    pub(crate) fn damaged(&self) -> &[DamagedSnapshot] {
         &self.damaged
     }
 
@@ -103,7 +103,7 @@ impl Machine {
     }
 
     fn apply_batch(&mut self, index: u64, batch: &Batch) -> Outcomes {
-        Outcomes { each: batch.0.iter().map(|proposal| self.apply_one(index, proposal)).collect() }
+        Outcomes { results: batch.0.iter().map(|proposal| self.apply_one(index, proposal)).collect() }
     }
 
     fn apply_one(&mut self, index: u64, proposal: &Proposal) -> Result<pb::Reply> {
@@ -113,7 +113,8 @@ impl Machine {
         let (reply, changes) = span.in_scope(|| execute::execute(&mut self.state, command, index))?;
         if let Some(changes) = changes {
             span.attribute(REVISION, self.state.revision);
-            let applied = Applied { revision: self.state.revision, changes, traceparent: crate::trace::name_of(&span) };
+            let applied =
+                Applied { revision: self.state.revision, changes, traceparent: crate::trace::traceparent_of(&span) };
             // There may be no subscribers.
             let _ = self.recent.send(Arc::new(applied));
         }
@@ -129,7 +130,7 @@ fn view_of(state: &State, applied: Option<LogId>) -> View {
     View { state: state.clone(), applied: applied.map_or(0, |id| id.index) }
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for StateMachine {
     type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), StorageError> {
@@ -141,10 +142,10 @@ impl RaftStateMachine<TypeConfig> for Machine {
         I: IntoIterator<Item = Entry> + Send,
         I::IntoIter: Send,
     {
-        let mut all = Vec::new();
+        let mut outcomes = Vec::new();
         for entry in entries {
             self.applied = Some(entry.log_id);
-            all.push(match &entry.payload {
+            outcomes.push(match &entry.payload {
                 EntryPayload::Blank => Outcomes::default(),
                 EntryPayload::Normal(batch) => self.apply_batch(entry.log_id.index, batch),
                 EntryPayload::Membership(membership) => {
@@ -153,9 +154,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 }
             });
         }
-        self.state.trim(TRIM_STEP);
+        self.state.trim(TRIM_BATCH_REVISIONS);
         self.publish();
-        Ok(all)
+        Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
@@ -169,9 +170,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn begin_receiving_snapshot(&mut self) -> Result<Box<tokio::fs::File>, StorageError> {
         // The file is unlinked, so it disappears when its last handle is closed, whatever happens.
-        let path = self.store.scratch();
+        let path = self.store.temp_path();
         let open = || {
-            let file = create_own(&path)?;
+            let file = create_private(&path)?;
             std::fs::remove_file(&path)?;
             Ok(file)
         };
@@ -188,13 +189,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
         let store = self.store.clone();
         let last = meta.last_log_id;
         let install = blocking(move || {
-            let scratch = store.scratch();
-            let file = create_own(&scratch)?;
+            let scratch = store.temp_path();
+            let file = create_private(&scratch)?;
             received.rewind()?;
             std::io::copy(&mut BufReader::with_capacity(1 << 18, received), &mut PacedFile::new(&file))?;
             file.sync_all()?;
-            let (state, _) = store.load(&scratch).map_err(|e| e.of(&scratch))?;
-            store.keep(&scratch, last)?;
+            let (state, _) = store.load(&scratch).map_err(|e| e.with_path(&scratch))?;
+            store.commit(&scratch, last)?;
             Ok(state)
         });
         let installed = install.await.inspect_err(|error| tracing::error!(%error, "failed to install snapshot"));

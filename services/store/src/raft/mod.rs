@@ -1,13 +1,14 @@
-//! Consensus. [`Node`] proposes commands, provides read indexes and exposes the state. No openraft type leaves this module.
+//! Consensus. [`Node`] proposes commands, provides read indexes and exposes the state. No openraft type leaves this
+//! module.
 mod admission;
 mod batching;
 mod discovery;
 mod execute;
 mod forwarder;
-mod founding;
 mod frame;
-mod handover;
-mod lease_time;
+mod init;
+mod leadership_transfer;
+mod lease_ttl;
 mod log;
 mod machine;
 mod membership;
@@ -46,19 +47,19 @@ use trireme_service::tasks::{OnPanic, Tasks};
 
 pub(crate) use discovery::discover;
 pub(crate) use forwarder::ForwardService;
-pub(crate) use machine::{Applied, Outlet, View};
-pub(crate) use membership::{MemberChange, Roster};
+pub(crate) use machine::{Applied, ChangeFeed, View};
+pub(crate) use membership::{ClusterConfig, MemberChange};
 pub(crate) use peer::PeerService;
 #[cfg(test)]
 pub(crate) use tests::single_member;
 pub(crate) use types::Member;
 
-use crate::data_dir::JOINING;
+use crate::data_dir::JOINING_FILE;
 use crate::error::{Error, Result};
 use crate::lease::Lessor;
 use admission::Admission;
 use log::Log;
-use machine::Machine;
+use machine::StateMachine;
 use network::{Client, Peers};
 use types::Raft;
 
@@ -76,18 +77,18 @@ pub(crate) struct Settings {
     pub data_dir: PathBuf,
     /// The member ID.
     pub id: u64,
-    /// The cluster's id.
+    /// The cluster ID.
     pub cluster_id: u64,
     /// This member.
-    pub me: Member,
+    pub local_member: Member,
     /// The members according to the flags, including this one.
     pub members: BTreeMap<u64, Member>,
     /// Whether `members` are the cluster's initial members, rather than those of a cluster that this one joined later.
-    pub bootstraps: bool,
+    pub is_initial_member: bool,
     /// The leader's heartbeat interval.
-    pub heartbeat: Duration,
+    pub heartbeat_interval: Duration,
     /// The approximate election timeout.
-    pub election: Duration,
+    pub election_timeout: Duration,
     /// The maximum number of entries between snapshots.
     pub snapshot_entries: usize,
     /// The TLS configuration for connections to other members.
@@ -102,20 +103,20 @@ struct Inner {
     settings: Settings,
     raft: Raft,
     log: Log,
-    outlet: Outlet,
+    feed: ChangeFeed,
     peers: Peers,
     proposals: batching::Queue,
     forwarded: batching::Queue,
-    reads: mpsc::Sender<reads::Waiting>,
-    follower_reads: mpsc::Sender<reads::Waiting>,
+    reads: mpsc::Sender<reads::ReadWaiter>,
+    follower_reads: mpsc::Sender<reads::ReadWaiter>,
     proposal_seconds: metrics::Histogram,
     /// Set at startup; the lessor needs the node.
     lessor: OnceLock<Address<Lessor>>,
     admission: parking_lot::Mutex<Admission>,
     /// Held while a snapshot is received.
-    receiving: tokio::sync::Mutex<()>,
+    snapshot_lock: tokio::sync::Mutex<()>,
     /// Held while the membership is changed.
-    changing: tokio::sync::Mutex<()>,
+    membership_lock: tokio::sync::Mutex<()>,
     /// Set by every message from a leader, and cleared by [`Node::removed`].
     leader_contacted: AtomicBool,
     /// Set during a leadership transfer.
@@ -131,52 +132,53 @@ pub(crate) struct ClusterStatus {
     pub term: u64,
     /// The last entry of this member's log.
     pub last_index: u64,
-    /// Whether this member leads.
-    pub leads: bool,
+    /// Whether this member is the leader.
+    pub is_leader: bool,
     /// On the leader, the time since a quorum last confirmed its leadership.
     pub since_quorum: Option<Duration>,
     /// Whether this member does not vote.
-    pub learner: bool,
+    pub is_learner: bool,
 }
 
 impl Node {
     /// Opens the data directory, joins or bootstraps the cluster, and starts the node's tasks.
     pub(crate) async fn start(settings: Settings, tasks: &Tasks) -> Result<Self> {
         let dir = &settings.data_dir;
-        let (log, (machine, outlet)) = {
+        let (log, (machine, feed)) = {
             let (wal, snap, cluster_id) = (dir.join("wal"), dir.join("snap"), settings.cluster_id);
             let (dir, members) = (dir.clone(), settings.members.clone());
             let open = move || {
                 seed::install(&dir, cluster_id, &members)?;
-                let (machine, outlet) = Machine::open(&snap, cluster_id)?;
+                let (machine, feed) = StateMachine::open(&snap, cluster_id)?;
                 let log = Log::open(&wal, machine.applied(), machine.damaged(), machine.durable_index())?;
                 for damaged in machine.damaged() {
                     let (file, error) = (damaged.path.display(), &damaged.error);
                     tracing::warn!(%file, %error, "snapshot is corrupt; rebuilding it from the log");
                 }
                 let machine = machine.traced_until(log.last_index());
-                Ok::<_, Error>((log, (machine, outlet)))
+                Ok::<_, Error>((log, (machine, feed)))
             };
             tokio::task::spawn_blocking(open).await??
         };
         let last_at_start = log.last_id();
         let peers = Peers::new(settings.cluster_id, settings.tls.clone(), log.last_index());
         let damaged = !machine.damaged().is_empty();
-        let admission = if dir.join(JOINING).try_exists()? { Admission::Waiting } else { Admission::Admitted };
-        let raft = Raft::new(settings.id, config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
-        let raft = raft.map_err(Error::raft("raft cannot start"))?;
+        let admission = if dir.join(JOINING_FILE).try_exists()? { Admission::Waiting } else { Admission::Admitted };
+        let raft =
+            Raft::new(settings.id, raft_config(&settings, admission)?, peers.clone(), log.clone(), machine).await;
+        let raft = raft.map_err(Error::raft("failed to start Raft"))?;
         if damaged {
             raft.trigger().snapshot().await.map_err(Error::raft("failed to replace the damaged snapshot"))?;
         }
-        let (proposals, proposed) = batching::queue();
-        let (forwarded, to_forward) = batching::queue();
-        let (follower_reads, follower_read) = mpsc::channel(reads::QUEUE);
-        let (reads, read) = mpsc::channel(reads::QUEUE);
+        let (proposals, proposal_batches) = batching::queue();
+        let (forwarded, forward_batches) = batching::queue();
+        let (follower_reads, follower_reads_rx) = mpsc::channel(reads::QUEUE_CAPACITY);
+        let (reads, reads_rx) = mpsc::channel(reads::QUEUE_CAPACITY);
         let node = Self(Arc::new(Inner {
             settings,
             raft,
             log,
-            outlet,
+            feed,
             peers,
             proposals,
             forwarded,
@@ -185,24 +187,24 @@ impl Node {
             proposal_seconds: metrics::histogram!("trireme_store_proposal_seconds"),
             lessor: OnceLock::new(),
             admission: admission.into(),
-            receiving: tokio::sync::Mutex::default(),
-            changing: tokio::sync::Mutex::default(),
+            snapshot_lock: tokio::sync::Mutex::default(),
+            membership_lock: tokio::sync::Mutex::default(),
             leader_contacted: AtomicBool::new(false),
             transferring_leadership: AtomicBool::new(false),
         }));
         node.0.lessor.get_or_init(|| Lessor::start(node.clone()));
-        tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposed));
-        tasks.spawn_until_shutdown("forwarder", OnPanic::Shutdown, node.clone().forward_writes(to_forward));
+        tasks.spawn_until_shutdown("proposer", OnPanic::Shutdown, proposer::run(node.raft().clone(), proposal_batches));
+        tasks.spawn_until_shutdown("forwarder", OnPanic::Shutdown, node.clone().forward_writes(forward_batches));
         let (raft, follower) = (node.raft().clone(), node.clone());
-        let rounds = reads::run(read, move || reads::confirm_leadership(raft.clone(), last_at_start));
+        let rounds = reads::run(reads_rx, move || reads::confirm_leadership(raft.clone(), last_at_start));
         tasks.spawn_until_shutdown("read-index", OnPanic::Shutdown, rounds);
-        let rounds = reads::run(follower_read, move || follower.clone().request_read_index());
+        let rounds = reads::run(follower_reads_rx, move || follower.clone().request_read_index());
         tasks.spawn_until_shutdown("follower-read-index", OnPanic::Shutdown, rounds);
         tasks.spawn_until_shutdown("admission", OnPanic::Shutdown, node.clone().admit());
         tasks.spawn_until_shutdown("membership", OnPanic::Shutdown, node.clone().maintain_membership());
-        tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().keep_log_short());
+        tasks.spawn_until_shutdown("snapshots", OnPanic::Shutdown, node.clone().compact_log());
         tasks.spawn_until_shutdown("leadership", OnPanic::Log, node.clone().log_leader_changes());
-        tasks.spawn_until_shutdown("founder", OnPanic::Shutdown, node.clone().found());
+        tasks.spawn_until_shutdown("founder", OnPanic::Shutdown, node.clone().propose_incarnation());
         Ok(node)
     }
 
@@ -216,29 +218,29 @@ impl Node {
         }
     }
 
-    /// This member's id.
+    /// This member's ID.
     pub(crate) fn id(&self) -> u64 {
         self.0.settings.id
     }
 
-    /// The cluster's id.
+    /// The cluster ID.
     pub(crate) fn cluster_id(&self) -> u64 {
         self.0.settings.cluster_id
     }
 
     /// This member.
-    pub(crate) fn me(&self) -> &Member {
-        &self.0.settings.me
+    pub(crate) fn local_member(&self) -> &Member {
+        &self.0.settings.local_member
     }
 
     /// This member's latest view.
     pub(crate) fn view(&self) -> Arc<View> {
-        self.0.outlet.views.borrow().clone()
+        self.0.feed.views.borrow().clone()
     }
 
     /// The channels of views and applied revisions.
-    pub(crate) fn outlet(&self) -> &Outlet {
-        &self.0.outlet
+    pub(crate) fn feed(&self) -> &ChangeFeed {
+        &self.0.feed
     }
 
     /// The approximate size in bytes of the log that no snapshot covers.
@@ -255,18 +257,18 @@ impl Node {
     pub(crate) fn cluster_status(&self) -> ClusterStatus {
         let metrics = self.raft().metrics();
         let m = metrics.borrow();
-        let leads = m.state == ServerState::Leader && m.current_leader == Some(self.id());
+        let is_leader = m.state == ServerState::Leader && m.current_leader == Some(self.id());
         ClusterStatus {
             leader: m.current_leader,
             term: m.current_term,
             last_index: m.last_log_index.unwrap_or_default(),
-            leads,
-            since_quorum: if leads && has_one_voter(&m.membership_config) {
+            is_leader,
+            since_quorum: if is_leader && has_one_voter(&m.membership_config) {
                 Some(Duration::ZERO)
             } else {
                 m.millis_since_quorum_ack.map(Duration::from_millis)
             },
-            learner: m.state == ServerState::Learner,
+            is_learner: m.state == ServerState::Learner,
         }
     }
 
@@ -278,7 +280,7 @@ impl Node {
     /// Returns `member` with the name and client URLs that it reports now.
     pub(crate) async fn describe(&self, id: u64, member: &Member) -> Result<Member> {
         let described = if id == self.id() {
-            types::member_to_proto(id, self.me())
+            types::member_to_proto(id, self.local_member())
         } else {
             let mut client = self.0.peers.client(id, member)?;
             let request = client.describe(pb::DescribeRequest { cluster_id: self.cluster_id() });
@@ -298,13 +300,13 @@ impl Node {
     /// Returns the leader, waiting for one if necessary.
     async fn leader(&self, deadline: Instant) -> Result<u64> {
         let mut metrics = self.raft().metrics();
-        let known = metrics.wait_for(|m| m.current_leader.is_some() || m.running_state.is_err());
-        let known = tokio::time::timeout_at(deadline, known).await.map_err(|_| Error::TimedOut)?;
-        let known = known.map_err(|_| Error::Stopped)?;
-        if known.running_state.is_err() {
+        let current = metrics.wait_for(|m| m.current_leader.is_some() || m.running_state.is_err());
+        let current = tokio::time::timeout_at(deadline, current).await.map_err(|_| Error::TimedOut)?;
+        let current = current.map_err(|_| Error::Stopped)?;
+        if current.running_state.is_err() {
             return Err(Error::Stopped);
         }
-        known.current_leader.ok_or(Error::NoLeader)
+        current.current_leader.ok_or(Error::NoLeader)
     }
 
     /// Waits for the leader's response until the deadline. A hung leader keeps its connections open, so only the next
@@ -340,7 +342,8 @@ impl Node {
 
     /// Waits until Raft stops, and returns the reason.
     pub(crate) async fn wait_stopped(&self) -> String {
-        // This channel closes with Raft. The one with the reason changes at every write, and would wake the caller.
+        // This channel closes when Raft stops. The metrics channel, which has the reason, changes on every write and
+        // would wake this task each time.
         let _ = self.raft().server_metrics().wait_for(|_| false).await;
         let state = self.raft().metrics().borrow().running_state.clone();
         state.err().map_or_else(|| "raft has stopped".to_owned(), |error| error.to_string())
@@ -351,19 +354,19 @@ fn has_one_voter(membership: &types::StoredMembership) -> bool {
     membership.membership().get_joint_config().iter().all(|voters| voters.len() == 1)
 }
 
-fn config(settings: &Settings, admission: Admission) -> Result<Arc<Config>> {
-    let election = settings.election.as_millis() as u64;
+fn raft_config(settings: &Settings, admission: Admission) -> Result<Arc<Config>> {
+    let election_timeout = settings.election_timeout.as_millis() as u64;
     let config = Config {
         cluster_name: format!("{:x}", settings.cluster_id),
-        heartbeat_interval: settings.heartbeat.as_millis() as u64,
+        heartbeat_interval: settings.heartbeat_interval.as_millis() as u64,
         // A follower first waits for the leader's lease to expire (the maximum), and then for its own random timeout.
-        election_timeout_min: election / 4,
-        election_timeout_max: election / 2,
+        election_timeout_min: election_timeout / 4,
+        election_timeout_max: election_timeout / 2,
         enable_elect: admission == Admission::Admitted,
         install_snapshot_timeout: 120_000,
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::Never,
-        // `keep_log_short` purges the log, since it knows the entries' sizes.
+        // `compact_log` purges the log, since it knows the entries' sizes.
         max_in_snapshot_log_to_keep: u64::MAX,
         ..Config::default()
     };

@@ -30,8 +30,8 @@ use super::types::{
 use crate::error::{Error, Result};
 
 /// The maximum size of a peer message. Messages are split well below it.
-pub(super) const MESSAGE_BYTES: usize = 64 << 20;
-const CHUNK: usize = 1 << 20;
+pub(super) const MAX_PEER_MESSAGE_BYTES: usize = 64 << 20;
+const SNAPSHOT_CHUNK_BYTES: usize = 1 << 20;
 /// The timeout for appending entries on a member.
 const APPEND_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(5);
 /// The timeout for transferring and installing a snapshot.
@@ -40,7 +40,9 @@ const SNAPSHOT_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(120
 pub(super) type Client = PeerClient<Channel>;
 
 pub(super) fn client(channel: Channel) -> Client {
-    PeerClient::new(channel).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+    PeerClient::new(channel)
+        .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
+        .max_encoding_message_size(MAX_PEER_MESSAGE_BYTES)
 }
 
 /// Whether a call failed before it was sent, because no connection was established.
@@ -65,15 +67,15 @@ pub(crate) struct Peers {
     channels: Arc<Mutex<HashMap<u64, (String, Channel)>>>,
     unreachable_members: Arc<Mutex<HashSet<u64>>>,
     /// Shared, because openraft replaces its clients at every membership change but remembers their progress.
-    acknowledged: Arc<Mutex<HashMap<u64, Acknowledged>>>,
+    progress: Arc<Mutex<HashMap<u64, Progress>>>,
     /// The last entry in the log at startup. Spans up to it have already been emitted.
     traced_until: u64,
 }
 
 /// The last entry that a member has acknowledged to this leader.
 #[derive(Default)]
-struct Acknowledged {
-    /// The leadership to which the rest applies.
+struct Progress {
+    /// The leadership that the other fields apply to.
     vote: Vote,
     last: Option<LogId>,
     /// The member has since lost acknowledged entries.
@@ -87,15 +89,15 @@ impl Peers {
             tls,
             channels: Arc::default(),
             unreachable_members: Arc::default(),
-            acknowledged: Arc::default(),
+            progress: Arc::default(),
             traced_until,
         }
     }
 
     /// Logs once when a member becomes unreachable, and once when it recovers.
-    fn record_reachability(&self, id: u64, member: &Member, reached: Result<(), &Status>) {
+    fn record_reachability(&self, id: u64, member: &Member, result: Result<(), &Status>) {
         let mut unreachable_members = self.unreachable_members.lock();
-        match reached {
+        match result {
             Ok(()) if unreachable_members.remove(&id) => {
                 tracing::info!(member = member.name, "a member is reachable again")
             }
@@ -115,7 +117,7 @@ impl Peers {
     pub(super) fn channel(&self, id: u64, member: &Member) -> Result<Channel> {
         let url = member.peer_urls.first().ok_or(Error::MemberBadUrls)?;
         let mut channels = self.channels.lock();
-        if let Some((_, channel)) = channels.get(&id).filter(|(known, _)| known == url) {
+        if let Some((_, channel)) = channels.get(&id).filter(|(cached_url, _)| cached_url == url) {
             return Ok(channel.clone());
         }
         let channel = trireme_service::tls::channel(url, self.tls.clone(), None);
@@ -162,7 +164,7 @@ fn unreachable(error: &Error) -> Unreachable {
     Unreachable::from(AnyError::new(error))
 }
 
-fn failed<E: std::error::Error>(status: &Status) -> RpcError<E> {
+fn rpc_error<E: std::error::Error>(status: &Status) -> RpcError<E> {
     match status.code() {
         tonic::Code::Unavailable | tonic::Code::FailedPrecondition => Unreachable::new(status).into(),
         _ => NetworkError::new(status).into(),
@@ -176,7 +178,7 @@ impl Peer {
 
     fn send(&self, rpc: &AppendEntriesRequest<TypeConfig>, last: Option<LogId>) -> Result<InFlight, Unreachable> {
         let mut client = self.client()?;
-        let span = replicated(&self.member.name, &rpc.entries, self.peers.traced_until);
+        let span = replication_span(&self.member.name, &rpc.entries, self.peers.traced_until);
         let message = pb::AppendEntriesRequest {
             cluster_id: self.peers.cluster_id,
             vote: Some(vote_to_proto(&rpc.vote)),
@@ -192,23 +194,23 @@ impl Peer {
     }
 
     /// Reads or updates what the member has acknowledged to the leadership `vote`.
-    fn with_acknowledged<T>(&self, vote: Vote, access: impl FnOnce(&mut Acknowledged) -> T) -> T {
-        let mut all = self.peers.acknowledged.lock();
-        let known = all.entry(self.target).or_default();
-        if known.vote < vote {
-            *known = Acknowledged { vote, ..Acknowledged::default() };
+    fn with_progress<T>(&self, vote: Vote, access: impl FnOnce(&mut Progress) -> T) -> T {
+        let mut by_member = self.peers.progress.lock();
+        let progress = by_member.entry(self.target).or_default();
+        if progress.vote < vote {
+            *progress = Progress { vote, ..Progress::default() };
         }
         // A late response from an earlier leadership must not affect the current one.
-        if known.vote == vote { access(known) } else { access(&mut Acknowledged::default()) }
+        if progress.vote == vote { access(progress) } else { access(&mut Progress::default()) }
     }
 
     /// Handles a member that has lost entries it had acknowledged. openraft would stop the leader over this, so the
     /// member is reported as unreachable. A later leader does not know what it acknowledged, and treats it as lagging.
-    fn reverted(&self, vote: Vote, lacks: Option<LogId>) -> Unreachable {
-        if !self.with_acknowledged(vote, |known| std::mem::replace(&mut known.reverted, true)) {
+    fn handle_log_reversion(&self, vote: Vote, missing: Option<LogId>) -> Unreachable {
+        if !self.with_progress(vote, |progress| std::mem::replace(&mut progress.reverted, true)) {
             tracing::error!(
                 member = self.member.name,
-                entry = lacks.map(|id| id.index),
+                entry = missing.map(|id| id.index),
                 "a member lost data that it had acknowledged and gets nothing more from this leader; run `etcdctl \
                  move-leader`, or replace it with `etcdctl member remove` and `add`"
             );
@@ -223,7 +225,7 @@ impl Peer {
     }
 }
 
-fn replicated(peer: &str, entries: &[Entry], traced_until: u64) -> tracing::Span {
+fn replication_span(peer: &str, entries: &[Entry], traced_until: u64) -> tracing::Span {
     let proposals = entries.iter().filter(|e| e.log_id.index > traced_until).filter_map(|e| match &e.payload {
         EntryPayload::Normal(batch) => Some(batch.0.iter()),
         _ => None,
@@ -239,9 +241,9 @@ impl RaftNetwork<TypeConfig> for Peer {
     ) -> Result<AppendEntriesResponse<u64>, RpcError> {
         let last = rpc.entries.last().map(|e| e.log_id).or(rpc.prev_log_id);
         // Reuse a request for the same entries or a prefix of them, but never a plain heartbeat in place of entries.
-        let begins = |sent: &InFlight| sent.last == last || (sent.last > sent.prev && sent.last < last);
-        let continues = |sent: &InFlight| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && begins(sent);
-        if !self.in_flight.as_ref().is_some_and(continues) {
+        let is_prefix = |sent: &InFlight| sent.last == last || (sent.last > sent.prev && sent.last < last);
+        let is_reusable = |sent: &InFlight| sent.vote == rpc.vote && sent.prev == rpc.prev_log_id && is_prefix(sent);
+        if !self.in_flight.as_ref().is_some_and(is_reusable) {
             self.in_flight = Some(self.send(&rpc, last)?);
         }
         let Some(sent) = &mut self.in_flight else { return Err(unreachable(&Error::Stopped).into()) };
@@ -249,17 +251,17 @@ impl RaftNetwork<TypeConfig> for Peer {
         self.in_flight = None;
         let response = response.unwrap_or_else(|e| Err(Status::unavailable(e.to_string())));
         self.peers.record_reachability(self.target, &self.member, response.as_ref().map(drop));
-        let response = response.map_err(|s| failed(&s))?.into_inner();
+        let response = response.map_err(|s| rpc_error(&s))?.into_inner();
         let outcome = response.outcome();
-        if outcome == Outcome::Conflict && sent_prev <= self.with_acknowledged(rpc.vote, |known| known.last) {
-            return Err(self.reverted(rpc.vote, sent_prev).into());
+        if outcome == Outcome::Conflict && sent_prev <= self.with_progress(rpc.vote, |progress| progress.last) {
+            return Err(self.handle_log_reversion(rpc.vote, sent_prev).into());
         }
-        let has = match outcome {
+        let matched = match outcome {
             Outcome::Success => sent_last,
             Outcome::Partial => response.matching.map(log_id_from_proto),
             _ => None,
         };
-        self.with_acknowledged(rpc.vote, |known| known.last = known.last.max(has));
+        self.with_progress(rpc.vote, |progress| progress.last = progress.last.max(matched));
         // The request in flight may have carried fewer entries than are requested now.
         if outcome == Outcome::Success && sent_last != last {
             return Ok(AppendEntriesResponse::PartialSuccess(sent_last));
@@ -291,7 +293,7 @@ impl RaftNetwork<TypeConfig> for Peer {
             last_log_id: rpc.last_log_id.as_ref().map(log_id_to_proto),
             target: self.target,
         };
-        let response = client.vote(Self::request(message, &option)).await.map_err(|s| failed(&s))?.into_inner();
+        let response = client.vote(Self::request(message, &option)).await.map_err(|s| rpc_error(&s))?.into_inner();
         Ok(VoteResponse {
             vote: vote_from_proto(response.vote.unwrap_or_default()),
             vote_granted: response.vote_granted,
@@ -319,8 +321,8 @@ impl RaftNetwork<TypeConfig> for Peer {
         let reading = async move {
             let mut chunk = first;
             loop {
-                let mut data = Vec::with_capacity(CHUNK);
-                let read = (&mut file).take(CHUNK as u64).read_to_end(&mut data).await?;
+                let mut data = Vec::with_capacity(SNAPSHOT_CHUNK_BYTES);
+                let read = (&mut file).take(SNAPSHOT_CHUNK_BYTES as u64).read_to_end(&mut data).await?;
                 if read == 0 && chunk.meta.is_none() {
                     return Ok(());
                 }

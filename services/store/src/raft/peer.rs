@@ -8,7 +8,7 @@ use trireme_proto::raft::v1::append_entries_response::Outcome;
 use trireme_proto::raft::v1::peer_server::{Peer, PeerServer};
 
 use super::Node;
-use super::network::MESSAGE_BYTES;
+use super::network::MAX_PEER_MESSAGE_BYTES;
 use super::types::{
     Vote, entry_from_proto, log_id_from_proto, log_id_to_proto, member_to_proto, proposal_from_proto,
     stored_membership_to_proto, vote_from_proto, vote_to_proto,
@@ -23,16 +23,18 @@ pub(crate) struct PeerService {
 
 impl PeerService {
     pub(crate) fn server(node: Node) -> PeerServer<Self> {
-        PeerServer::new(Self { node }).max_decoding_message_size(MESSAGE_BYTES).max_encoding_message_size(MESSAGE_BYTES)
+        PeerServer::new(Self { node })
+            .max_decoding_message_size(MAX_PEER_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_PEER_MESSAGE_BYTES)
     }
 
-    fn check(&self, cluster_id: u64) -> Result<()> {
+    fn check_cluster_id(&self, cluster_id: u64) -> Result<()> {
         if cluster_id == self.node.cluster_id() { Ok(()) } else { Err(Error::ClusterMismatch) }
     }
 
     /// Rejects a message for another member: one that was replaced may still run at its successor's URL.
     fn check_target(&self, cluster_id: u64, target: u64) -> Result<(), Status> {
-        self.check(cluster_id)?;
+        self.check_cluster_id(cluster_id)?;
         if target != 0 && target != self.node.id() {
             return Err(Status::failed_precondition(format!("this is member {:x}, not {target:x}", self.node.id())));
         }
@@ -41,11 +43,11 @@ impl PeerService {
 
     fn accept_leader(&self, leader: &Vote) -> Result<(), Status> {
         self.node.0.leader_contacted.store(true, Ordering::Relaxed);
-        self.node.check_may_follow(leader)
+        self.node.check_can_follow(leader)
     }
 
-    fn check_may_vote(&self) -> Result<(), Status> {
-        if self.node.may_vote() { Ok(()) } else { Err(Status::unavailable("the member may not vote yet")) }
+    fn check_can_vote(&self) -> Result<(), Status> {
+        if self.node.can_vote() { Ok(()) } else { Err(Status::unavailable("the member may not vote yet")) }
     }
 }
 
@@ -89,7 +91,7 @@ impl Peer for PeerService {
     async fn vote(&self, request: Request<pb::VoteRequest>) -> Result<Response<pb::VoteResponse>, Status> {
         let message = request.into_inner();
         self.check_target(message.cluster_id, message.target)?;
-        self.check_may_vote()?;
+        self.check_can_vote()?;
         let vote = vote_from_proto(message.vote.unwrap_or_default());
         let rpc = VoteRequest::new(vote, message.last_log_id.map(log_id_from_proto));
         let response = self.node.raft().vote(rpc).await.map_err(stopped)?;
@@ -105,7 +107,7 @@ impl Peer for PeerService {
         request: Request<Streaming<pb::SnapshotChunk>>,
     ) -> Result<Response<pb::SnapshotResponse>, Status> {
         let mut chunks = request.into_inner();
-        let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
+        let first = chunks.message().await?.ok_or_else(|| Status::invalid_argument("empty snapshot stream"))?;
         self.check_target(first.cluster_id, first.target)?;
         self.accept_leader(&vote_from_proto(first.vote.unwrap_or_default()))?;
         let vote = self.node.receive_snapshot(first, chunks).await?;
@@ -114,7 +116,7 @@ impl Peer for PeerService {
 
     async fn propose(&self, request: Request<pb::ProposeRequest>) -> Result<Response<pb::ProposeResponse>, Status> {
         let message = request.into_inner();
-        self.check(message.cluster_id)?;
+        self.check_cluster_id(message.cluster_id)?;
         let proposal = proposal_from_proto(message.proposal.unwrap_or_default());
         Ok(Response::new(self.node.leader_queue()?.submit(proposal).await?.into()))
     }
@@ -123,30 +125,30 @@ impl Peer for PeerService {
         &self,
         request: Request<pb::ReadIndexRequest>,
     ) -> Result<Response<pb::ReadIndexResponse>, Status> {
-        self.check(request.into_inner().cluster_id)?;
+        self.check_cluster_id(request.into_inner().cluster_id)?;
         let (log_index, term) = self.node.read_index_local().await?;
         Ok(Response::new(pb::ReadIndexResponse { log_index, term }))
     }
 
     async fn renew(&self, request: Request<pb::RenewRequest>) -> Result<Response<pb::RenewResponse>, Status> {
         let message = request.into_inner();
-        self.check(message.cluster_id)?;
-        let time = self.node.lease_time_local(message.lease, !message.look).await?;
+        self.check_cluster_id(message.cluster_id)?;
+        let ttl = self.node.lease_ttl_local(message.lease, !message.look).await?;
         Ok(Response::new(pb::RenewResponse {
-            found: time.is_some(),
-            granted_ttl: time.map_or(0, |t| t.granted),
-            remaining_ttl: time.map_or(0, |t| t.remaining),
+            found: ttl.is_some(),
+            granted_ttl: ttl.map_or(0, |t| t.granted),
+            remaining_ttl: ttl.map_or(0, |t| t.remaining),
         }))
     }
 
     async fn describe(&self, request: Request<pb::DescribeRequest>) -> Result<Response<pb::Node>, Status> {
-        self.check(request.into_inner().cluster_id)?;
-        Ok(Response::new(member_to_proto(self.node.id(), self.node.me())))
+        self.check_cluster_id(request.into_inner().cluster_id)?;
+        Ok(Response::new(member_to_proto(self.node.id(), self.node.local_member())))
     }
 
     async fn campaign(&self, request: Request<pb::CampaignRequest>) -> Result<Response<pb::CampaignResponse>, Status> {
-        self.check(request.into_inner().cluster_id)?;
-        self.check_may_vote()?;
+        self.check_cluster_id(request.into_inner().cluster_id)?;
+        self.check_can_vote()?;
         self.node.raft().trigger().elect().await.map_err(stopped)?;
         Ok(Response::new(pb::CampaignResponse {}))
     }
@@ -160,9 +162,9 @@ impl Peer for PeerService {
         request: Request<pb::ChangeMembersRequest>,
     ) -> Result<Response<pb::ChangeMembersResponse>, Status> {
         let message = request.into_inner();
-        self.check(message.cluster_id)?;
+        self.check_cluster_id(message.cluster_id)?;
         let change = message.change.ok_or_else(|| Status::unimplemented("unknown membership change"))?;
-        let (error, membership) = match self.node.change_members_here(&change.into()).await {
+        let (error, membership) = match self.node.change_members_local(&change.into()).await {
             Ok(membership) => (0, Some(stored_membership_to_proto(&membership))),
             Err(rejection) if rejection.number() > 0 => (rejection.number(), None),
             Err(error) => return Err(error.into()),

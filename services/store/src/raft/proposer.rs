@@ -15,43 +15,43 @@ const MAX_IN_FLIGHT: u32 = 2;
 
 /// Runs until the queue is closed.
 pub(super) async fn run(raft: Raft, mut batches: Batches) {
-    let slots = Arc::new(Semaphore::new(MAX_IN_FLIGHT as usize));
-    let server = raft.server_metrics();
+    let permits = Arc::new(Semaphore::new(MAX_IN_FLIGHT as usize));
+    let server_metrics = raft.server_metrics();
     let batch_commands = metrics::histogram!("trireme_store_batch_commands");
     while batches.ready().await {
         // With a single voter, a second entry would only wait for the same disk, and later commands could not join it.
-        let needed = if has_one_voter(&server.borrow().membership_config) { MAX_IN_FLIGHT } else { 1 };
-        let Ok(slot) = slots.clone().acquire_many_owned(needed).await else { return };
-        let (proposals, waiting) = batches.take();
+        let needed = if has_one_voter(&server_metrics.borrow().membership_config) { MAX_IN_FLIGHT } else { 1 };
+        let Ok(permit) = permits.clone().acquire_many_owned(needed).await else { return };
+        let (proposals, responders) = batches.take();
         if proposals.is_empty() {
             continue;
         }
         batch_commands.record(proposals.len() as f64);
         let raft = raft.clone();
         tokio::spawn(async move {
-            write(&raft, proposals, waiting).await;
-            drop(slot);
+            write(&raft, proposals, responders).await;
+            drop(permit);
         });
     }
 }
 
-async fn write(raft: &Raft, proposals: Vec<Proposal>, waiting: Vec<Responder>) {
+async fn write(raft: &Raft, proposals: Vec<Proposal>, responders: Vec<Responder>) {
     match raft.client_write(Batch(proposals.into())).await {
         Ok(written) => {
             let (index, term) = (written.log_id.index, written.log_id.leader_id.term);
-            for (done, outcome) in waiting.into_iter().zip(written.data.each) {
-                let _ = done.send(Ok(Committed { index, term, outcome }));
+            for (responder, outcome) in responders.into_iter().zip(written.data.results) {
+                let _ = responder.send(Ok(Committed { index, term, outcome }));
             }
         }
         Err(error) => {
             let error = match error {
                 // The entry may be in another member's log, so it must not be retried.
                 RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::LeaderChanged,
-                RaftError::APIError(other) => Error::raft("a write")(other),
+                RaftError::APIError(other) => Error::raft("failed to write")(other),
                 RaftError::Fatal(_) => Error::Stopped,
             };
-            for done in waiting {
-                let _ = done.send(Err(error.clone()));
+            for responder in responders {
+                let _ = responder.send(Err(error.clone()));
             }
         }
     }

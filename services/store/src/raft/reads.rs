@@ -1,6 +1,6 @@
-//! Read indexes. One round serves all reads that were waiting when it began: on the leader a quorum's confirmation, and on
-//! a follower a call to the leader. A later read waits for the next round, since the current one may predate a write that it
-//! must see.
+//! Read indexes. One round serves all reads that were waiting when it began: on the leader a quorum's confirmation, and
+//! on a follower a call to the leader. A later read waits for the next round, since the current one may predate a write
+//! that it must see.
 use std::time::Duration;
 
 use openraft::error::{CheckIsLeaderError, RaftError};
@@ -13,43 +13,43 @@ use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
 /// The queue's capacity; further reads are rejected.
-pub(super) const QUEUE: usize = 16384;
+pub(super) const QUEUE_CAPACITY: usize = 16384;
 /// How long a round is retried while the members do not respond.
-const TIMEOUT: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a follower waits for the leader's read index.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The reply channel for a read index and the leader's term.
-pub(super) type Waiting = oneshot::Sender<Result<(u64, u64)>>;
+pub(super) type ReadWaiter = oneshot::Sender<Result<(u64, u64)>>;
 
 /// Runs rounds until the queue is closed.
-pub(super) async fn run<F>(mut queue: mpsc::Receiver<Waiting>, round: impl Fn() -> F)
+pub(super) async fn run<F>(mut queue: mpsc::Receiver<ReadWaiter>, round: impl Fn() -> F)
 where
     F: Future<Output = Result<(u64, u64)>>,
 {
-    let mut waiting = Vec::new();
-    while queue.recv_many(&mut waiting, QUEUE).await > 0 {
+    let mut waiters = Vec::new();
+    while queue.recv_many(&mut waiters, QUEUE_CAPACITY).await > 0 {
         let result = round().await;
-        for reader in waiting.drain(..) {
-            let _ = reader.send(result.clone());
+        for waiter in waiters.drain(..) {
+            let _ = waiter.send(result.clone());
         }
     }
 }
 
 /// Waits for the result of the next round.
-async fn join(queue: &mpsc::Sender<Waiting>) -> Result<(u64, u64)> {
-    let (done, found) = oneshot::channel();
-    queue.try_send(done).map_err(|_| Error::TooManyRequests)?;
-    found.await.map_err(|_| Error::Stopped)?
+async fn next_round(queue: &mpsc::Sender<ReadWaiter>) -> Result<(u64, u64)> {
+    let (tx, rx) = oneshot::channel();
+    queue.try_send(tx).map_err(|_| Error::TooManyRequests)?;
+    rx.await.map_err(|_| Error::Stopped)?
 }
 
 /// The leader's round.
 ///
-/// No read index is lower than `floor`, the end of the log when it was opened. A restarted leader resumes its term with the
-/// commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no effect in
-/// later terms.
+/// No read index is lower than `floor`, the end of the log when it was opened. A restarted leader resumes its term with
+/// the commit index on disk, which lags behind acknowledged writes. Log IDs order by term first, so the bound has no
+/// effect in later terms.
 pub(super) async fn confirm_leadership(raft: Raft, floor: Option<LogId>) -> Result<(u64, u64)> {
-    let deadline = Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + QUORUM_TIMEOUT;
     loop {
         match raft.get_read_log_id().await {
             Ok((index, _)) => return Ok(index.max(floor).map_or((0, 0), |id| (id.index, id.leader_id.term))),
@@ -70,12 +70,13 @@ impl Node {
     pub(crate) async fn read_index(&self) -> Result<(u64, u64)> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let leads = self.leader(deadline).await? == self.id();
-            let round =
-                async { if leads { self.read_index_local().await } else { join(&self.0.follower_reads).await } };
+            let is_leader = self.leader(deadline).await? == self.id();
+            let round = async {
+                if is_leader { self.read_index_local().await } else { next_round(&self.0.follower_reads).await }
+            };
             match tokio::time::timeout_at(deadline, round).await.map_err(|_| Error::TimedOut)? {
                 Ok((index, term)) => {
-                    self.applied(index, deadline).await?;
+                    self.wait_applied(index, deadline).await?;
                     return Ok((index, term));
                 }
                 Err(Error::Stopped) => return Err(Error::Stopped),
@@ -90,7 +91,7 @@ impl Node {
         if self.is_transferring_leadership() {
             return Err(Error::NotLeader);
         }
-        join(&self.0.reads).await
+        next_round(&self.0.reads).await
     }
 
     /// A follower's round.
@@ -104,11 +105,11 @@ impl Node {
     }
 
     /// Waits until this member has applied an entry.
-    pub(super) async fn applied(&self, index: u64, deadline: Instant) -> Result<()> {
-        if self.0.outlet.views.borrow().applied >= index {
+    pub(super) async fn wait_applied(&self, index: u64, deadline: Instant) -> Result<()> {
+        if self.0.feed.views.borrow().applied >= index {
             return Ok(());
         }
-        let mut views = self.0.outlet.views.clone();
+        let mut views = self.0.feed.views.clone();
         let reached = views.wait_for(|view| view.applied >= index);
         let reached = tokio::time::timeout_at(deadline, reached).await.map_err(|_| Error::TimedOut)?;
         reached.map(drop).map_err(|_| Error::Stopped)

@@ -9,7 +9,7 @@ use openraft::{CommittedLeaderId, Membership, StoredMembership};
 use super::snapshot_store::SnapshotStore;
 use super::types::{LogId, Member, SnapshotMeta};
 use super::wal::Wal;
-use crate::data_dir::{self, SEED};
+use crate::data_dir::{self, SEED_FILE};
 use crate::error::{Error, Result};
 use crate::mvcc::SnapshotReader;
 
@@ -20,7 +20,7 @@ pub(super) fn log_id() -> LogId {
 
 /// Installs the seed, if there is one. It is removed last, so an interrupted installation is repeated.
 pub(super) fn install(dir: &Path, cluster_id: u64, members: &BTreeMap<u64, Member>) -> Result<()> {
-    let path = dir.join(SEED);
+    let path = dir.join(SEED_FILE);
     if !path.exists() {
         return Ok(());
     }
@@ -30,14 +30,14 @@ pub(super) fn install(dir: &Path, cluster_id: u64, members: &BTreeMap<u64, Membe
         return Err(Error::data(&path, "cannot be restored, because this member already has data"));
     }
     let read = || SnapshotReader::open(BufReader::new(File::open(&path)?))?.read();
-    let (state, _) = read().map_err(|error| error.of(&path))?;
+    let (state, _) = read().map_err(|error| error.with_path(&path))?;
 
     let store = SnapshotStore::open(&dir.join("snap"), cluster_id)?;
     let last_log_id = Some(log_id());
     let membership = Membership::new(vec![members.keys().copied().collect()], members.clone());
     let last_membership = StoredMembership::new(last_log_id, membership);
     store.save(&state, &SnapshotMeta { last_log_id, last_membership, snapshot_id: store.name(last_log_id) })?;
-    data_dir::remove_durably(dir, SEED)?;
+    data_dir::remove_durably(dir, SEED_FILE)?;
     tracing::info!(revision = state.revision, keys = state.keys(), "restored from a backup");
     Ok(())
 }

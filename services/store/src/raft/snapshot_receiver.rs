@@ -21,7 +21,7 @@ impl Node {
     ) -> Result<Vote> {
         let vote = vote_from_proto(first.vote.unwrap_or_default());
         let meta = meta_from_proto(first.meta.unwrap_or_default());
-        let _one_at_a_time = self.0.receiving.lock().await;
+        let _guard = self.0.snapshot_lock.lock().await;
         let _paused = ElectionPause::new(self);
         let mut file = self.raft().begin_receiving_snapshot().await.map_err(|_| Error::Stopped)?;
         file.write_all(&first.data).await?;
@@ -50,8 +50,8 @@ async fn verify(file: File, last: Option<LogId>) -> Result<File> {
     tokio::task::spawn_blocking(check).await?
 }
 
-/// Stops this member from campaigning until dropped; it still votes. The leader sends it no heartbeats during a transfer,
-/// and a new term would invalidate every transfer that outlasts the election timeout.
+/// Stops this member from campaigning until dropped; it still votes. The leader sends it no heartbeats during a
+/// transfer, and a new term would invalidate every transfer that outlasts the election timeout.
 struct ElectionPause<'a>(&'a Node);
 
 impl<'a> ElectionPause<'a> {
@@ -63,6 +63,6 @@ impl<'a> ElectionPause<'a> {
 
 impl Drop for ElectionPause<'_> {
     fn drop(&mut self) {
-        self.0.raft().runtime_config().elect(self.0.may_vote());
+        self.0.raft().runtime_config().elect(self.0.can_vote());
     }
 }

@@ -1,7 +1,7 @@
 //! The snapshot directory. Only complete, durable files end in `.snap`, and the latest one is used.
 //!
-//! A damaged snapshot is skipped if the log still holds its entries (see [`super::wal`]). It stays in place until a new one
-//! replaces it, so that every restart behaves alike, and is then renamed to `.snap.broken`.
+//! A damaged snapshot is skipped if the log still holds its entries (see [`super::wal`]). It stays in place until a new
+//! one replaces it, so that every restart behaves alike, and is then renamed to `.snap.broken`.
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
@@ -15,13 +15,13 @@ use trireme_proto::raft::v1 as pb;
 
 use super::paced_file::PacedFile;
 use super::types::{LogId, SnapshotMeta, TypeConfig, meta_from_proto, meta_to_proto};
-use crate::data_dir::{create_own, make_dir};
+use crate::data_dir::{create_dir_durably, create_private};
 use crate::error::{Error, Result};
 use crate::mvcc::{SnapshotReader, State, write_snapshot};
 
 /// A snapshot that cannot be read.
 #[derive(Debug, Clone)]
-pub(crate) struct Damaged {
+pub(crate) struct DamagedSnapshot {
     /// The file.
     pub path: PathBuf,
     /// The index and term of its last entry, from the file name.
@@ -30,7 +30,7 @@ pub(crate) struct Damaged {
     pub error: Error,
 }
 
-impl Damaged {
+impl DamagedSnapshot {
     /// The error for when the log cannot replace this snapshot.
     pub(super) fn unrecoverable(&self, reason: impl std::fmt::Display) -> Error {
         let problem = "and cannot be rebuilt from the log";
@@ -46,14 +46,14 @@ pub(super) type DurableIndex = watch::Receiver<Option<u64>>;
 pub(crate) struct SnapshotStore {
     dir: PathBuf,
     cluster_id: u64,
-    scratch: Arc<AtomicU64>,
+    temp_counter: Arc<AtomicU64>,
     damaged: Arc<Mutex<Vec<PathBuf>>>,
     durable: watch::Sender<Option<u64>>,
 }
 
 impl SnapshotStore {
     pub(super) fn open(dir: &Path, cluster_id: u64) -> Result<Self> {
-        make_dir(dir).map_err(|e| Error::file(dir, e))?;
+        create_dir_durably(dir).map_err(|e| Error::file(dir, e))?;
         for entry in std::fs::read_dir(dir)? {
             let path = entry?.path();
             if path.extension().is_some_and(|e| e == "tmp") {
@@ -63,7 +63,7 @@ impl SnapshotStore {
         Ok(Self {
             dir: dir.into(),
             cluster_id,
-            scratch: Arc::default(),
+            temp_counter: Arc::default(),
             damaged: Arc::default(),
             durable: watch::Sender::new(None),
         })
@@ -77,8 +77,8 @@ impl SnapshotStore {
         self.durable.send_modify(|index| *index = (*index).max(last.map(|id| id.index)));
     }
 
-    pub(super) fn scratch(&self) -> PathBuf {
-        self.dir.join(format!("{}.tmp", self.scratch.fetch_add(1, Ordering::Relaxed)))
+    pub(super) fn temp_path(&self) -> PathBuf {
+        self.dir.join(format!("{}.tmp", self.temp_counter.fetch_add(1, Ordering::Relaxed)))
     }
 
     /// File names sort by their last entry.
@@ -88,7 +88,7 @@ impl SnapshotStore {
     }
 
     /// Lists the snapshots, newest first.
-    fn stored(&self) -> Result<Vec<PathBuf>> {
+    fn list(&self) -> Result<Vec<PathBuf>> {
         let mut stored = Vec::new();
         for entry in std::fs::read_dir(&self.dir)? {
             let path = entry?.path();
@@ -102,16 +102,16 @@ impl SnapshotStore {
 
     /// The latest usable snapshot.
     pub(super) fn newest(&self) -> Result<Option<PathBuf>> {
-        let stored = self.stored()?;
+        let stored = self.list()?;
         let damaged = self.damaged.lock();
         Ok(stored.into_iter().find(|path| !damaged.contains(path)))
     }
 
     /// Returns the state of the latest valid snapshot, or an empty state, and any newer damaged snapshots. An I/O
     /// error, or a file from another cluster or a later version, is an error rather than damage.
-    pub(super) fn load_newest(&self) -> Result<(State, SnapshotMeta, Vec<Damaged>)> {
+    pub(super) fn load_newest(&self) -> Result<(State, SnapshotMeta, Vec<DamagedSnapshot>)> {
         let mut damaged = Vec::new();
-        for path in self.stored()? {
+        for path in self.list()? {
             match self.load(&path) {
                 Ok((state, head)) => {
                     let meta = head.meta.map(meta_from_proto).unwrap_or_default();
@@ -121,11 +121,11 @@ impl SnapshotStore {
                     return Ok((state, meta, damaged));
                 }
                 Err(error @ (Error::Corrupt(_) | Error::Decode { .. })) => {
-                    let last = last_of(&path).ok_or_else(|| error.clone().of(&path))?;
+                    let last = parse_file_name(&path).ok_or_else(|| error.clone().with_path(&path))?;
                     self.damaged.lock().push(path.clone());
-                    damaged.push(Damaged { path, last, error });
+                    damaged.push(DamagedSnapshot { path, last, error });
                 }
-                Err(error) => return Err(error.of(&path)),
+                Err(error) => return Err(error.with_path(&path)),
             }
         }
         Ok((State::default(), SnapshotMeta::default(), damaged))
@@ -134,32 +134,32 @@ impl SnapshotStore {
     /// Writes a state as the latest snapshot.
     pub(super) fn save(&self, state: &State, meta: &SnapshotMeta) -> Result<PathBuf> {
         let started = std::time::Instant::now();
-        let scratch = self.scratch();
-        let file = create_own(&scratch)?;
+        let temp = self.temp_path();
+        let file = create_private(&temp)?;
         let out = BufWriter::with_capacity(1 << 18, PacedFile::new(&file));
         let bytes = write_snapshot(state, meta_to_proto(meta), self.cluster_id, out)?;
         file.sync_all()?;
-        let path = self.keep(&scratch, meta.last_log_id)?;
+        let path = self.commit(&temp, meta.last_log_id)?;
         metrics::histogram!("etcd_debugging_snap_save_total_duration_seconds").record(started.elapsed().as_secs_f64());
         tracing::info!(bytes, revision = state.revision, "wrote a snapshot");
         Ok(path)
     }
 
     /// Renames a synced temporary file to be the latest snapshot, and removes older ones.
-    pub(super) fn keep(&self, scratch: &Path, last: Option<LogId>) -> Result<PathBuf> {
+    pub(super) fn commit(&self, temp: &Path, last: Option<LogId>) -> Result<PathBuf> {
         let path = self.dir.join(format!("{}.snap", self.name(last)));
         for damaged in self.damaged.lock().iter() {
-            // Add a second name, since the new snapshot may take the first.
-            let aside = damaged.with_extension("snap.broken");
-            if let Err(error) = std::fs::hard_link(damaged, &aside) {
+            // Use a hard link, since the new snapshot may replace the original name.
+            let broken = damaged.with_extension("snap.broken");
+            if let Err(error) = std::fs::hard_link(damaged, &broken) {
                 tracing::warn!(file = %damaged.display(), %error, "discarding a corrupt snapshot");
             }
         }
-        std::fs::rename(scratch, &path)?;
+        std::fs::rename(temp, &path)?;
         File::open(&self.dir)?.sync_all()?;
         self.mark_durable(last);
         self.damaged.lock().clear();
-        for old in self.stored()? {
+        for old in self.list()? {
             if old < path {
                 std::fs::remove_file(old)?;
             }
@@ -178,16 +178,16 @@ impl SnapshotStore {
 
     pub(super) fn open_stored(&self, path: &Path) -> Result<Snapshot<TypeConfig>> {
         let open = || {
-            let head = SnapshotReader::open(BufReader::new(File::open(path)?))?;
-            let meta = head.head().meta.clone().map(meta_from_proto).unwrap_or_default();
+            let reader = SnapshotReader::open(BufReader::new(File::open(path)?))?;
+            let meta = reader.head().meta.clone().map(meta_from_proto).unwrap_or_default();
             Ok(Snapshot { meta, snapshot: Box::new(tokio::fs::File::from_std(File::open(path)?)) })
         };
-        open().map_err(|e: Error| e.of(path))
+        open().map_err(|e: Error| e.with_path(path))
     }
 }
 
 /// Parses a snapshot's last entry from its file name.
-fn last_of(path: &Path) -> Option<(u64, u64)> {
+fn parse_file_name(path: &Path) -> Option<(u64, u64)> {
     let (index, term) = path.file_stem()?.to_str()?.split_once('-')?;
     Some((u64::from_str_radix(index, 16).ok()?, u64::from_str_radix(term, 16).ok()?))
 }

@@ -11,7 +11,7 @@ use trireme_service::tasks::Tasks;
 use trireme_testkit::poll;
 
 use super::log::Log;
-use super::machine::Machine;
+use super::machine::StateMachine;
 use super::types::*;
 use super::{Node, Settings};
 
@@ -21,11 +21,11 @@ pub(crate) async fn single_member(dir: &std::path::Path) -> Node {
         data_dir: dir.into(),
         id: 5,
         cluster_id: 9,
-        me: Member::default(),
+        local_member: Member::default(),
         members: [(5, Member::default())].into(),
-        bootstraps: true,
-        heartbeat: Duration::from_millis(100),
-        election: Duration::from_secs(1),
+        is_initial_member: true,
+        heartbeat_interval: Duration::from_millis(100),
+        election_timeout: Duration::from_secs(1),
         snapshot_entries: 50_000,
         tls: None,
     };
@@ -37,19 +37,19 @@ pub(crate) async fn single_member(dir: &std::path::Path) -> Node {
 
 struct Builder;
 
-impl StoreBuilder<TypeConfig, Log, Machine, tempfile::TempDir> for Builder {
-    async fn build(&self) -> Result<(tempfile::TempDir, Log, Machine), StorageError> {
+impl StoreBuilder<TypeConfig, Log, StateMachine, tempfile::TempDir> for Builder {
+    async fn build(&self) -> Result<(tempfile::TempDir, Log, StateMachine), StorageError> {
         let dir = tempfile::tempdir().unwrap();
         // The suite purges without taking snapshots.
         let (_, durable) = tokio::sync::watch::channel(Some(u64::MAX));
         let log = Log::open(&dir.path().join("wal"), None, &[], durable).unwrap();
-        let (machine, _) = Machine::open(&dir.path().join("snap"), 1).unwrap();
+        let (machine, _) = StateMachine::open(&dir.path().join("snap"), 1).unwrap();
         Ok((dir, log, machine))
     }
 }
 
 #[test]
-fn the_storage_passes_the_librarys_suite() {
+fn passes_the_openraft_storage_suite() {
     Suite::test_all(Builder).unwrap();
 }
 
@@ -67,17 +67,17 @@ async fn the_state_machine_starts_from_its_snapshot() {
     use openraft::storage::RaftStateMachine;
 
     let dir = tempfile::tempdir().unwrap();
-    let (mut machine, outlet) = Machine::open(dir.path(), 1).unwrap();
+    let (mut machine, feed) = StateMachine::open(dir.path(), 1).unwrap();
     machine.apply((1..=10).map(|i| entry(i, &format!("k{i}")))).await.unwrap();
     let snapshot = machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     assert_eq!(snapshot.meta.last_log_id.map(|id| id.index), Some(10));
-    let before = outlet.views.borrow().state.hash(0).unwrap();
+    let before = feed.views.borrow().state.hash(0).unwrap();
 
-    let (mut again, outlet) = Machine::open(dir.path(), 1).unwrap();
-    assert_eq!(outlet.views.borrow().state.hash(0).unwrap(), before);
-    assert_eq!(again.applied_state().await.unwrap().0.map(|id| id.index), Some(10));
+    let (mut reopened, feed) = StateMachine::open(dir.path(), 1).unwrap();
+    assert_eq!(feed.views.borrow().state.hash(0).unwrap(), before);
+    assert_eq!(reopened.applied_state().await.unwrap().0.map(|id| id.index), Some(10));
     // Another cluster's snapshot is rejected.
-    assert!(Machine::open(dir.path(), 2).is_err());
+    assert!(StateMachine::open(dir.path(), 2).is_err());
 }
 
 #[tokio::test]

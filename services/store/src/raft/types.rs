@@ -64,7 +64,7 @@ pub(crate) struct Batch(pub(crate) Arc<[Proposal]>);
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Outcomes {
     #[serde(skip)]
-    pub(crate) each: Vec<Result<pb::Reply>>,
+    pub(crate) results: Vec<Result<pb::Reply>>,
 }
 
 // === conversions ===
@@ -146,8 +146,7 @@ pub(crate) fn entry_to_proto(entry: &Entry) -> pb::Entry {
 }
 
 pub(crate) fn entry_from_proto(entry: pb::Entry) -> Result<Entry> {
-    let log_id =
-        entry.log_id.map(log_id_from_proto).ok_or_else(|| Error::Corrupt("a log entry without its id".into()))?;
+    let log_id = entry.log_id.map(log_id_from_proto).ok_or_else(|| Error::Corrupt("log entry has no ID".into()))?;
     let payload = match entry.payload {
         None => EntryPayload::Blank,
         Some(pb::entry::Payload::Batch(batch)) => {

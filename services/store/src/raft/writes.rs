@@ -20,7 +20,7 @@ impl Node {
         let (span, traceparent) = crate::trace::propose();
         let command: Bytes = pb::Command { op: Some(op) }.encode_to_vec().into();
         let started = Instant::now();
-        let result = self.propose_anywhere(Proposal { traceparent, command }).instrument(span.clone()).await;
+        let result = self.propose_via_leader(Proposal { traceparent, command }).instrument(span.clone()).await;
         match &result {
             Ok(_) => self.0.proposal_seconds.record(started.elapsed().as_secs_f64()),
             Err(error) => {
@@ -31,17 +31,17 @@ impl Node {
         result
     }
 
-    async fn propose_anywhere(&self, proposal: Proposal) -> Result<pb::Reply> {
+    async fn propose_via_leader(&self, proposal: Proposal) -> Result<pb::Reply> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
-            let leads = self.leader(deadline).await? == self.id();
-            let queue = if leads { self.leader_queue() } else { Ok(&self.0.forwarded) };
+            let is_leader = self.leader(deadline).await? == self.id();
+            let queue = if is_leader { self.leader_queue() } else { Ok(&self.0.forwarded) };
             if let Ok(queue) = queue {
                 let result = tokio::time::timeout_at(deadline, queue.submit(proposal.clone())).await;
                 match result.map_err(|_| Error::TimedOut)? {
-                    Ok(committed) if leads => return committed.outcome,
+                    Ok(committed) if is_leader => return committed.outcome,
                     // The client's next read from this member must see its write.
-                    Ok(committed) => return self.applied(committed.index, deadline).await.and(committed.outcome),
+                    Ok(committed) => return self.wait_applied(committed.index, deadline).await.and(committed.outcome),
                     Err(Error::NotLeader) => {}
                     Err(error) => return Err(error),
                 }
@@ -54,9 +54,9 @@ impl Node {
         }
     }
 
-    /// The queue of the proposer, if this member leads and accepts writes.
+    /// The queue of the proposer, if this member is the leader and accepts writes.
     pub(super) fn leader_queue(&self) -> Result<&Queue> {
-        let accepts = self.cluster_status().leads && !self.is_transferring_leadership();
-        if accepts { Ok(&self.0.proposals) } else { Err(Error::NotLeader) }
+        let accepts_writes = self.cluster_status().is_leader && !self.is_transferring_leadership();
+        if accepts_writes { Ok(&self.0.proposals) } else { Err(Error::NotLeader) }
     }
 }

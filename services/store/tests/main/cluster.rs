@@ -7,15 +7,15 @@ use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::history::Load;
 use crate::support::Cluster;
-use crate::watch::{check_each_once, open, read_until};
+use crate::watch::{assert_each_once, open_watch, read_until};
 
 /// Asserts that these members become ready and hold the same data.
 pub(crate) async fn assert_same_data(cluster: &Cluster, members: &[usize]) {
-    cluster.ready(members[0]).await;
+    cluster.wait_ready(members[0]).await;
     let revision = cluster.client(members[0]).read_index().await.unwrap().revision;
     let mut hashes = Vec::new();
     for i in members {
-        cluster.ready(*i).await;
+        cluster.wait_ready(*i).await;
         hashes.push(cluster.client(*i).hash(revision).await.unwrap());
     }
     assert!(hashes.windows(2).all(|w| w[0] == w[1]), "{hashes:?}");
@@ -30,29 +30,29 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
         load.wait_for_progress(100).await;
         let leader = cluster.leader().await;
         let survivor = (leader + 1) % 3;
-        let mut watch = open(&cluster.client(survivor), "load/", 0).await;
+        let mut watch = open_watch(&cluster.client(survivor), "load/", 0).await;
         assert!(watch.message().await.unwrap().unwrap().created);
         let from = cluster.client(survivor).put("load/mark", "x").await.unwrap();
         cluster.kill(leader);
         let killed = Instant::now();
         load.wait_for_progress(100).await;
-        let record = load.stop().await;
-        let pause = record.resumed_after(killed);
+        let history = load.stop().await;
+        let downtime = history.downtime_after(killed);
         println!(
-            "round {round}: {} acknowledged, {} refused, pause {pause:?}",
-            record.acknowledged.len(),
-            record.refused
+            "round {round}: {} acknowledged, {} failed, downtime {downtime:?}",
+            history.acknowledged.len(),
+            history.failed
         );
-        assert!(pause < Duration::from_secs(3), "{pause:?}");
-        record.verify(&cluster.client(survivor)).await;
+        assert!(downtime < Duration::from_secs(3), "{downtime:?}");
+        history.verify(&cluster.client(survivor)).await;
 
         // The watch on a survivor saw every put under its prefix since the mark exactly once.
         let last = cluster.client(survivor).put("load/end", "x").await.unwrap();
         let events = read_until(&mut watch, last).await;
         let seen: Vec<i64> =
             events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision).filter(|r| *r >= from).collect();
-        assert!(seen.windows(2).all(|w| w[0] < w[1]), "in order, each once");
-        for (key, revision) in record.puts.iter().filter(|(_, r)| *r >= from) {
+        assert!(seen.windows(2).all(|w| w[0] < w[1]), "revisions must be strictly increasing");
+        for (key, revision) in history.puts.iter().filter(|(_, r)| *r >= from) {
             assert!(seen.binary_search(revision).is_ok(), "{key} at {revision} was not seen");
         }
 
@@ -63,8 +63,8 @@ async fn a_killed_leader_is_replaced_within_3_seconds_and_nothing_acknowledged_i
     }
 }
 
-/// Like a kill, but the leader's connections stay open, so nothing signals that it is gone. No client of another member
-/// hangs on it, even one whose write was forwarded to it.
+/// Like a kill, but the leader's connections stay open, so nothing signals the failure. Clients of the other members
+/// must not hang, even if their write was forwarded to it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_frozen_leader_is_replaced_without_blocking_requests() {
     let cluster = Cluster::start(3, &[]).await;
@@ -75,17 +75,20 @@ async fn a_frozen_leader_is_replaced_without_blocking_requests() {
     cluster.freeze(leader);
     let frozen = Instant::now();
     load.wait_for_progress(100).await;
-    let record = load.stop().await;
-    let (pause, max_latency) = (record.resumed_after(frozen), record.max_latency);
+    let history = load.stop().await;
+    let (downtime, max_latency) = (history.downtime_after(frozen), history.max_latency);
     println!(
-        "{} acknowledged, {} refused, pause {pause:?}, longest wait {max_latency:?}",
-        record.puts.len(),
-        record.refused
+        "{} acknowledged, {} failed, downtime {downtime:?}, longest wait {max_latency:?}",
+        history.puts.len(),
+        history.failed
     );
     // Half the write timeout: a lost response is abandoned sooner than that.
-    assert!(pause < Duration::from_secs(3) && max_latency < Duration::from_millis(3500), "{pause:?} {max_latency:?}");
+    assert!(
+        downtime < Duration::from_secs(3) && max_latency < Duration::from_millis(3500),
+        "{downtime:?} {max_latency:?}"
+    );
     cluster.thaw(leader);
-    record.verify(&cluster.client(leader)).await;
+    history.verify(&cluster.client(leader)).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
 }
 
@@ -98,7 +101,7 @@ async fn five_members_tolerate_two_failures_but_not_three() {
     cluster.kill(leader);
     cluster.kill(second);
     let client = cluster.client((leader + 3) % 5);
-    poll::found("writes with two dead", TIMEOUT, async || client.put("a", "2").await.ok()).await.unwrap();
+    poll::found("a write with two members down", TIMEOUT, async || client.put("a", "2").await.ok()).await.unwrap();
     assert_eq!(client.get("a").await.unwrap().unwrap().value, "2");
     cluster.kill(third);
     let error = timeout(TIMEOUT, client.put("a", "3")).await.unwrap().unwrap_err();
@@ -107,7 +110,7 @@ async fn five_members_tolerate_two_failures_but_not_three() {
     let list = client.list("a", true).await.unwrap();
     assert!(list.kvs[0].mod_revision > first);
     cluster.restart(&[leader, second, third]).await;
-    poll::found("writes with all back", TIMEOUT, async || client.put("a", "4").await.ok()).await.unwrap();
+    poll::found("a write after all members restart", TIMEOUT, async || client.put("a", "4").await.ok()).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2, 3, 4]).await;
 }
 
@@ -118,7 +121,7 @@ async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
     let lagging = (leader + 1) % 3;
     cluster.kill(lagging);
     let mut logs: Vec<_> = std::fs::read_dir(cluster.data_dir(leader).join("wal")).unwrap().collect();
-    let beginning = logs.pop().unwrap().unwrap().path();
+    let first_wal_file = logs.pop().unwrap().unwrap().path();
     assert!(logs.is_empty());
     let client = cluster.client(leader);
     let mut puts = tokio::task::JoinSet::new();
@@ -131,28 +134,26 @@ async fn a_lagging_member_gets_a_snapshot_and_its_watches_continue() {
     }
     // Once the log file from before the outage is deleted, the member cannot catch up from the log. The file is deleted
     // when a snapshot covers it, and the next snapshot is due once the writes exceed the state's size.
-    poll::found("the leader's log to be cut", TIMEOUT, async || {
+    poll::found("the leader's log to be purged", TIMEOUT, async || {
         let last = client.put("big/0", vec![b'x'; 100_000]).await.unwrap();
         client.compact(last - 1).await.unwrap();
-        (!beginning.exists()).then_some(())
+        (!first_wal_file.exists()).then_some(())
     })
     .await
     .unwrap();
-    assert_eq!(cluster.snapshots(lagging), 0);
+    assert_eq!(cluster.snapshot_count(lagging), 0);
     cluster.restart(&[lagging]).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
-    assert_eq!(cluster.snapshots(lagging), 1, "it was given one");
+    assert_eq!(cluster.snapshot_count(lagging), 1, "the leader should have sent a snapshot");
     let first = client.put("w/0", "x").await.unwrap();
-    let mut watch = open(&cluster.client(lagging), "w/", first).await;
+    let mut watch = open_watch(&cluster.client(lagging), "w/", first).await;
     let mut last = first;
     for i in 1..20 {
         last = client.put(&format!("w/{i}"), "x").await.unwrap();
     }
-    check_each_once(&read_until(&mut watch, last).await, first..=last, 1);
+    assert_each_once(&read_until(&mut watch, last).await, first..=last, 1);
 }
 
-/// The member may have acknowledged entries that it no longer has, so it is not repopulated automatically. It must not
-/// bring down other members.
 /// The leader caches 8 MiB of its log, and takes no snapshot while the log is smaller than the data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
@@ -165,7 +166,7 @@ async fn a_lagging_member_catches_up_from_the_leaders_log_files() {
         }
     };
     put_megabytes("before", 5).await;
-    poll::holds("the leader takes a snapshot", || cluster.snapshots(leader) == 1).await.unwrap();
+    poll::holds("the leader takes a snapshot", || cluster.snapshot_count(leader) == 1).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2]).await;
     cluster.kill(lagging);
     let last_received = client.status().await.unwrap().raft_index;
@@ -193,8 +194,8 @@ async fn a_wiped_member_does_not_crash_the_leader() {
     assert_same_data(&cluster, &[0, 1, 2]).await;
     cluster.kill(wiped);
     cluster.wipe(wiped);
-    cluster.run(wiped);
-    poll::found("the leader to report it", TIMEOUT, async || {
+    cluster.spawn(wiped);
+    poll::found("the leader to report the data loss", TIMEOUT, async || {
         cluster.log(leader).contains("lost data that it had acknowledged").then_some(())
     })
     .await
@@ -209,7 +210,7 @@ async fn a_wiped_member_does_not_crash_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn any_member_serves() {
+async fn any_member_serves_clients() {
     let cluster = Cluster::start(3, &[]).await;
     for i in 0..3 {
         let client = cluster.client(i);
@@ -243,7 +244,7 @@ async fn leadership_transfers_under_load_lose_nothing() {
         assert_eq!(
             cluster.client(leader).status().await.unwrap().leader,
             target,
-            "it is the leader by the time of the response"
+            "the target must be the leader when the call returns"
         );
     }
     load.wait_for_progress(50).await;

@@ -18,7 +18,7 @@ struct Swap {
 
 /// The history that the clients observed.
 #[derive(Debug, Default)]
-pub(crate) struct Record {
+pub(crate) struct History {
     swaps: Vec<Swap>,
     /// The keys that were acknowledged, and their revisions.
     pub(crate) puts: Vec<(String, i64)>,
@@ -26,57 +26,59 @@ pub(crate) struct Record {
     pub(crate) acknowledged: Vec<(Instant, Instant)>,
     /// The longest latency of any request, successful or not.
     pub(crate) max_latency: Duration,
-    pub(crate) refused: usize,
-    faults: Vec<String>,
+    pub(crate) failed: usize,
+    violations: Vec<String>,
 }
 
 /// Clients that generate load until stopped.
 pub(crate) struct Load {
     stop: Arc<AtomicBool>,
     tasks: JoinSet<()>,
-    record: Arc<tokio::sync::Mutex<Record>>,
+    history: Arc<tokio::sync::Mutex<History>>,
 }
 
-const REGISTER: &str = "register";
+const REGISTER_KEY: &str = "register";
 
 impl Load {
     /// Each client swaps one shared register and puts keys of its own.
     pub(crate) fn start(clients: Vec<Client>) -> Self {
-        let (stop, record) = (Arc::new(AtomicBool::new(false)), shared(Record::default()));
-        let newest = Arc::new(AtomicI64::new(0));
+        let (stop, history) = (Arc::new(AtomicBool::new(false)), shared(History::default()));
+        let max_revision = Arc::new(AtomicI64::new(0));
         let mut tasks = JoinSet::new();
         for (i, client) in clients.into_iter().enumerate() {
-            let (stop, record, newest) = (stop.clone(), record.clone(), newest.clone());
+            let (stop, history, max_revision) = (stop.clone(), history.clone(), max_revision.clone());
             tasks.spawn(async move {
                 for n in 0.. {
                     if stop.load(Ordering::Relaxed) {
                         return;
                     }
-                    step(&client, i, n, &record, &newest, &stop).await;
+                    step(&client, i, n, &history, &max_revision, &stop).await;
                 }
             });
         }
-        Self { stop, tasks, record }
+        Self { stop, tasks, history }
     }
 
     async fn acknowledged(&self) -> usize {
-        self.record.lock().await.acknowledged.len()
+        self.history.lock().await.acknowledged.len()
     }
 
-    /// Waits until more than `more` further writes are acknowledged.
+    /// Waits until more than `more` additional writes are acknowledged.
     pub(crate) async fn wait_for_progress(&self, more: usize) {
         let before = self.acknowledged().await;
-        poll::found("writes to go on", TIMEOUT, async || (self.acknowledged().await > before + more).then_some(()))
-            .await
-            .unwrap();
+        poll::found("writes to make progress", TIMEOUT, async || {
+            (self.acknowledged().await > before + more).then_some(())
+        })
+        .await
+        .unwrap();
     }
 
-    pub(crate) async fn stop(mut self) -> Record {
+    pub(crate) async fn stop(mut self) -> History {
         self.stop.store(true, Ordering::Relaxed);
         while let Some(client) = self.tasks.join_next().await {
             client.unwrap();
         }
-        std::mem::take(&mut *self.record.lock().await)
+        std::mem::take(&mut *self.history.lock().await)
     }
 }
 
@@ -84,70 +86,70 @@ async fn step(
     client: &Client,
     i: usize,
     n: u64,
-    record: &tokio::sync::Mutex<Record>,
-    newest: &AtomicI64,
+    history: &tokio::sync::Mutex<History>,
+    max_revision: &AtomicI64,
     stop: &AtomicBool,
 ) {
-    let limit = Duration::from_secs(10);
+    let timeout = Duration::from_secs(10);
     let read = poll::found("a response to a read", TIMEOUT, async || {
         if stop.load(Ordering::Relaxed) {
             return Some(None);
         }
         // A read must reflect every write that was acknowledged to any client before it began.
-        let floor = newest.load(Ordering::SeqCst);
+        let floor = max_revision.load(Ordering::SeqCst);
         let sent = Instant::now();
-        let response = tokio::time::timeout(limit, client.get(REGISTER)).await;
-        record.lock().await.waited(sent);
+        let response = tokio::time::timeout(timeout, client.get(REGISTER_KEY)).await;
+        history.lock().await.record_latency(sent);
         match response {
             Ok(Ok(kv)) => Some(Some((floor, kv.map_or(0, |kv| kv.mod_revision)))),
             _ => {
-                record.lock().await.refused += 1;
+                history.lock().await.failed += 1;
                 None
             }
         }
     });
     let Some((floor, seen)) = read.await.unwrap() else { return };
     if seen < floor {
-        record.lock().await.faults.push(format!("a read saw {seen} after {floor} was acknowledged"));
+        history.lock().await.violations.push(format!("a read saw {seen} after {floor} was acknowledged"));
     }
     let started = Instant::now();
-    let response = tokio::time::timeout(limit, client.swap(REGISTER, seen, format!("{i}-{n}"))).await;
-    record.lock().await.waited(started);
+    let response = tokio::time::timeout(timeout, client.swap(REGISTER_KEY, seen, format!("{i}-{n}"))).await;
+    history.lock().await.record_latency(started);
     match response {
         Ok(Ok(Ok(to))) => {
-            newest.fetch_max(to, Ordering::SeqCst);
-            let mut record = record.lock().await;
-            record.swaps.push(Swap { from: seen, to });
-            record.acknowledged.push((started, Instant::now()));
+            max_revision.fetch_max(to, Ordering::SeqCst);
+            let mut history = history.lock().await;
+            history.swaps.push(Swap { from: seen, to });
+            history.acknowledged.push((started, Instant::now()));
         }
         Ok(Ok(Err(_))) => {}
         _ => {
-            record.lock().await.refused += 1;
+            history.lock().await.failed += 1;
             return;
         }
     }
     let key = format!("load/{i}/{n}");
     let started = Instant::now();
-    let response = tokio::time::timeout(limit, client.put(&key, vec![b'v'; 200])).await;
-    record.lock().await.waited(started);
+    let response = tokio::time::timeout(timeout, client.put(&key, vec![b'v'; 200])).await;
+    history.lock().await.record_latency(started);
     match response {
         Ok(Ok(revision)) => {
-            let mut record = record.lock().await;
-            record.puts.push((key, revision));
-            record.acknowledged.push((started, Instant::now()));
+            let mut history = history.lock().await;
+            history.puts.push((key, revision));
+            history.acknowledged.push((started, Instant::now()));
         }
-        _ => record.lock().await.refused += 1,
+        _ => history.lock().await.failed += 1,
     }
 }
 
-impl Record {
-    fn waited(&mut self, since: Instant) {
+impl History {
+    fn record_latency(&mut self, since: Instant) {
         self.max_latency = self.max_latency.max(since.elapsed());
     }
 
     /// Checks the history against the store's final contents.
     pub(crate) async fn verify(&self, client: &Client) {
-        assert!(self.faults.is_empty(), "{:?}", self.faults);
+        assert!(self.violations.is_empty(), "{:?}", self.violations);
         let kvs = client.list("load/", false).await.unwrap().kvs;
         let stored: std::collections::HashMap<_, _> = kvs.iter().map(|kv| (kv.key.to_vec(), kv.mod_revision)).collect();
         for (key, revision) in &self.puts {
@@ -163,13 +165,13 @@ impl Record {
             assert_eq!(list.len(), count);
         }
         assert!(self.swaps.iter().all(|s| s.from < s.to));
-        let last = client.get(REGISTER).await.unwrap().unwrap();
+        let last = client.get(REGISTER_KEY).await.unwrap().unwrap();
         assert!(self.swaps.iter().all(|s| s.to <= last.mod_revision));
     }
 
-    /// The time from `moment` until the first acknowledgement of a write that began after it.
-    pub(crate) fn resumed_after(&self, moment: Instant) -> Duration {
-        let later = self.acknowledged.iter().filter(|(started, _)| *started >= moment);
-        later.map(|(_, ended)| *ended - moment).min().expect("a write after the moment")
+    /// The time from `since` until the first acknowledgement of a write that began after it.
+    pub(crate) fn downtime_after(&self, since: Instant) -> Duration {
+        let later = self.acknowledged.iter().filter(|(started, _)| *started >= since);
+        later.map(|(_, ended)| *ended - since).min().expect("no write was acknowledged after the fault")
     }
 }

@@ -29,12 +29,12 @@ async fn list(client: &Client) -> Vec<pb::Member> {
     poll::found("the member list", TIMEOUT, list).await.unwrap().into_inner().members
 }
 
-async fn id(cluster: &Cluster, i: usize) -> u64 {
+async fn member_id(cluster: &Cluster, i: usize) -> u64 {
     cluster.client(i).status().await.unwrap().header.unwrap().member_id
 }
 
 /// Repeats a change until it is visible. On a busy machine an election or a slow health check can fail an attempt.
-async fn until_listed(client: &Client, attempt: impl AsyncFn(), is_done: impl Fn(&[pb::Member]) -> bool) {
+async fn retry_until_listed(client: &Client, attempt: impl AsyncFn(), is_done: impl Fn(&[pb::Member]) -> bool) {
     let step = async || {
         attempt().await;
         is_done(&list(client).await).then_some(())
@@ -46,12 +46,12 @@ async fn until_listed(client: &Client, attempt: impl AsyncFn(), is_done: impl Fn
 async fn add_member(cluster: &Cluster, client: &Client, i: usize, learner: bool) -> u64 {
     let url = cluster.peer_url(i);
     let find = |members: &[pb::Member]| members.iter().find(|m| m.peer_ur_ls == [url.clone()]).map(|m| m.id);
-    until_listed(client, async || drop(add(client, url.clone(), learner).await), |m| find(m).is_some()).await;
+    retry_until_listed(client, async || drop(add(client, url.clone(), learner).await), |m| find(m).is_some()).await;
     find(&list(client).await).unwrap()
 }
 
 async fn remove_member(client: &Client, id: u64) {
-    until_listed(client, async || drop(remove(client, id).await), |m| m.iter().all(|m| m.id != id)).await;
+    retry_until_listed(client, async || drop(remove(client, id).await), |m| m.iter().all(|m| m.id != id)).await;
 }
 
 async fn wait_until_voter(cluster: &Cluster, i: usize) {
@@ -61,10 +61,10 @@ async fn wait_until_voter(cluster: &Cluster, i: usize) {
 
 /// An election may cause another error first, but no attempt may succeed.
 async fn assert_rejected(attempt: impl AsyncFn() -> RpcResult<()>, expected: &str) {
-    poll::found(expected, TIMEOUT, async || (message(attempt().await) == expected).then_some(())).await.unwrap();
+    poll::found(expected, TIMEOUT, async || (error_message(attempt().await) == expected).then_some(())).await.unwrap();
 }
 
-fn message<T: std::fmt::Debug>(result: RpcResult<T>) -> String {
+fn error_message<T: std::fmt::Debug>(result: RpcResult<T>) -> String {
     result.unwrap_err().message().to_owned()
 }
 
@@ -72,15 +72,18 @@ fn message<T: std::fmt::Debug>(result: RpcResult<T>) -> String {
 async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     let mut cluster = Cluster::start(1, &["--snapshot-count=20"]).await;
     let first = cluster.client(0);
-    let founder = id(&cluster, 0).await;
+    let initial_id = member_id(&cluster, 0).await;
     let not_enough = "etcdserver: re-configuration failed due to not enough started members";
-    assert_eq!(message(remove(&first, founder).await), not_enough);
-    assert_eq!(message(promote(&first, founder).await), "etcdserver: can only promote a learner member");
-    assert_eq!(message(remove(&first, 1).await), "etcdserver: member not found");
-    assert_eq!(message(add(&first, cluster.peer_url(0), false).await), "etcdserver: Peer URLs already exists");
-    assert_eq!(message(add(&first, "host:2380".into(), false).await), "etcdserver: given member URLs are invalid");
+    assert_eq!(error_message(remove(&first, initial_id).await), not_enough);
+    assert_eq!(error_message(promote(&first, initial_id).await), "etcdserver: can only promote a learner member");
+    assert_eq!(error_message(remove(&first, 1).await), "etcdserver: member not found");
+    assert_eq!(error_message(add(&first, cluster.peer_url(0), false).await), "etcdserver: Peer URLs already exists");
+    assert_eq!(
+        error_message(add(&first, "host:2380".into(), false).await),
+        "etcdserver: given member URLs are invalid"
+    );
 
-    // A voter that has not started yet does not cost the quorum.
+    // A voter that has not started yet does not endanger the quorum.
     let load = Load::start(vec![first.clone(), first.clone()]);
     cluster.configure_joiner();
     add_member(&cluster, &first, 1, false).await;
@@ -95,13 +98,14 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
     assert_rejected(async || promote(&second, learner).await, NOT_IN_SYNC).await;
     cluster.restart(&[2]).await;
     assert!(cluster.client(2).status().await.unwrap().is_learner);
-    until_listed(&second, async || drop(promote(&second, learner).await), |m| m.iter().all(|m| !m.is_learner)).await;
+    retry_until_listed(&second, async || drop(promote(&second, learner).await), |m| m.iter().all(|m| !m.is_learner))
+        .await;
     load.wait_for_progress(50).await;
     load.stop().await.verify(&cluster.client(2)).await;
     assert_same_data(&cluster, &[0, 1, 2]).await;
 
-    // The founder still leads, so it hands over first.
-    remove_member(&second, founder).await;
+    // The initial member is still the leader, so it transfers leadership first.
+    remove_member(&second, initial_id).await;
     cluster.wait_for_exit(0).await;
     assert!(cluster.log(0).contains("the member has been permanently removed from the cluster"));
     cluster.kill(1);
@@ -113,10 +117,10 @@ async fn one_member_grows_to_three_under_load_and_is_then_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_member_is_replaced_and_another_moves() {
+async fn a_dead_member_is_replaced_and_another_changes_its_url() {
     let mut cluster = Cluster::start(3, &[]).await;
     let client = cluster.client(0);
-    let (healthy, dead) = (id(&cluster, 1).await, id(&cluster, 2).await);
+    let (healthy, dead) = (member_id(&cluster, 1).await, member_id(&cluster, 2).await);
     cluster.wait_until_recorded(2).await;
     cluster.kill(2);
     cluster.wipe(2);
@@ -127,19 +131,19 @@ async fn a_dead_member_is_replaced_and_another_moves() {
     cluster.members[2].joins = true;
     cluster.restart(&[2]).await;
     wait_until_voter(&cluster, 2).await;
-    assert_eq!(id(&cluster, 2).await, replacement);
+    assert_eq!(member_id(&cluster, 2).await, replacement);
 
     cluster.kill(1);
     cluster.change_peer_port(1);
     let request = pb::MemberUpdateRequest { id: healthy, peer_ur_ls: vec![cluster.peer_url(1)] };
     let update = async || drop(client.members().member_update(request.clone()).await);
-    until_listed(&client, update, |members| members.iter().any(|m| m.peer_ur_ls == request.peer_ur_ls)).await;
+    retry_until_listed(&client, update, |members| members.iter().any(|m| m.peer_ur_ls == request.peer_ur_ls)).await;
     cluster.restart(&[1]).await;
     poll::found("a write", TIMEOUT, async || client.put("a", "1").await.ok()).await.unwrap();
     assert_same_data(&cluster, &[0, 1, 2]).await;
 }
 
-/// A write is on members 0 and 1 only. If 1 voted after losing it, it would elect 2 and the write would be gone.
+/// A write is on members 0 and 1 only. If 1 voted after losing it, it would elect 2 and the write would be lost.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_wiped_member_does_not_vote_until_it_has_caught_up() {
     let mut cluster = Cluster::start(3, &[]).await;
@@ -150,15 +154,15 @@ async fn a_wiped_member_does_not_vote_until_it_has_caught_up() {
     cluster.kill(1);
     cluster.wipe(1);
 
-    cluster.run(1);
-    cluster.run(2);
-    poll::holds("the loss is noticed", || cluster.log(1).contains("has lost its data")).await.unwrap();
+    cluster.spawn(1);
+    cluster.spawn(2);
+    poll::holds("the data loss is detected", || cluster.log(1).contains("has lost its data")).await.unwrap();
     // Several election timeouts.
     let read = tokio::time::timeout(Duration::from_secs(3), cluster.client(2).get("a")).await;
     assert!(!matches!(read, Ok(Ok(_))), "a quorum formed without the write: {read:?}");
 
     cluster.restart(&[0]).await;
-    poll::holds("it is admitted", || !cluster.data_dir(1).join("joining").exists()).await.unwrap();
+    poll::holds("the wiped member is admitted", || !cluster.data_dir(1).join("joining").exists()).await.unwrap();
     cluster.kill(0);
     let read = poll::found("a read", TIMEOUT, async || cluster.client(1).get("a").await.ok()).await.unwrap();
     assert_eq!(read.unwrap().value, "1");

@@ -5,7 +5,7 @@ use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::cluster::assert_same_data;
 use crate::support::Cluster;
-use crate::watch::open;
+use crate::watch::open_watch;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
@@ -16,9 +16,9 @@ async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
     client.put("k/a", "old").await.unwrap();
     let revision = client.put("k/a", "new").await.unwrap();
     let (mut snapshot, keys) = (Vec::new(), client.list("k/", false).await.unwrap().kvs);
-    let mut parts = client.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
-    while let Some(part) = parts.message().await.unwrap() {
-        snapshot.extend_from_slice(&part.blob);
+    let mut chunks = client.maintenance().snapshot(pb::SnapshotRequest {}).await.unwrap().into_inner();
+    while let Some(chunk) = chunks.message().await.unwrap() {
+        snapshot.extend_from_slice(&chunk.blob);
     }
     assert_eq!(snapshot.len() % 512, 32, "etcdctl requires it");
     let lost = client.put("k/lost", "x").await.unwrap();
@@ -37,7 +37,7 @@ async fn a_restored_cluster_has_the_keys_and_leases_but_no_history() {
     let client = restored.client(0);
     let list = client.list("k/", true).await.unwrap();
     assert_eq!((list.header.unwrap().revision, list.kvs), (revision + 1000, keys));
-    let mut watch = open(&client, "k/", lost + 1).await;
+    let mut watch = open_watch(&client, "k/", lost + 1).await;
     assert!(watch.message().await.unwrap().unwrap().created);
     assert_eq!(watch.message().await.unwrap().unwrap().compact_revision, revision + 1000);
 

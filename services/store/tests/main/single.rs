@@ -50,7 +50,7 @@ async fn the_log_is_purged_and_a_restart_from_a_snapshot_loses_nothing() {
     let revision = client.read_index().await.unwrap().revision;
     client.compact(revision).await.unwrap();
     let wal = cluster.data_dir(0).join("wal");
-    poll::found("the log to be cut", TIMEOUT, async || {
+    poll::found("the log to be purged", TIMEOUT, async || {
         // Write, so that the files are rotated.
         client.put("tick", vec![b'z'; 50_000]).await.unwrap();
         let files = std::fs::read_dir(&wal).unwrap().map(|e| e.unwrap().metadata().unwrap().len());
@@ -58,7 +58,7 @@ async fn the_log_is_purged_and_a_restart_from_a_snapshot_loses_nothing() {
     })
     .await
     .unwrap();
-    assert_eq!(cluster.snapshots(0), 1);
+    assert_eq!(cluster.snapshot_count(0), 1);
     let (hash, incarnation) = (client.hash(0).await.unwrap(), client.read_index().await.unwrap().incarnation);
     cluster.kill(0);
     cluster.restart(&[0]).await;
@@ -71,8 +71,8 @@ async fn the_log_is_purged_and_a_restart_from_a_snapshot_loses_nothing() {
     assert!(metrics.contains("etcd_disk_wal_fsync_duration_seconds"), "{metrics}");
 }
 
-/// Damages a file in its middle.
-fn damage(path: &std::path::Path) {
+/// Flips a bit in the middle of a file.
+fn corrupt(path: &std::path::Path) {
     let mut bytes = std::fs::read(path).unwrap();
     let middle = bytes.len() / 2;
     bytes[middle] ^= 1;
@@ -87,21 +87,21 @@ async fn a_damaged_snapshot_is_rebuilt_from_the_log_or_rejected() {
         client.put(&format!("big/{}", i % 40), vec![b'x'; 100_000]).await.unwrap();
     }
     client.compact(client.read_index().await.unwrap().revision - 10).await.unwrap();
-    poll::found("a snapshot", TIMEOUT, async || (cluster.snapshots(0) == 1).then_some(())).await.unwrap();
+    poll::found("a snapshot", TIMEOUT, async || (cluster.snapshot_count(0) == 1).then_some(())).await.unwrap();
     client.put("after", "it").await.unwrap();
     let (hash, incarnation) = (client.hash(0).await.unwrap(), client.read_index().await.unwrap().incarnation);
     let snap = cluster.data_dir(0).join("snap");
-    let files = |ending: &str| -> Vec<std::path::PathBuf> {
-        let all = std::fs::read_dir(&snap).unwrap().map(|file| file.unwrap().path());
-        all.filter(|path| path.to_string_lossy().ends_with(ending)).collect()
+    let files = |suffix: &str| -> Vec<std::path::PathBuf> {
+        let paths = std::fs::read_dir(&snap).unwrap().map(|file| file.unwrap().path());
+        paths.filter(|path| path.to_string_lossy().ends_with(suffix)).collect()
     };
     cluster.kill(0);
-    damage(&files(".snap")[0]);
+    corrupt(&files(".snap")[0]);
     cluster.restart(&[0]).await;
     assert_eq!(cluster.client(0).hash(0).await.unwrap(), hash);
     assert_eq!(cluster.client(0).read_index().await.unwrap().incarnation, incarnation);
-    poll::found("the damaged one to be put aside", TIMEOUT, async || {
-        (files(".snap.broken").len() == 1 && cluster.snapshots(0) == 1).then_some(())
+    poll::found("the damaged snapshot to be renamed", TIMEOUT, async || {
+        (files(".snap.broken").len() == 1 && cluster.snapshot_count(0) == 1).then_some(())
     })
     .await
     .unwrap();
@@ -112,20 +112,20 @@ async fn a_damaged_snapshot_is_rebuilt_from_the_log_or_rejected() {
 
     // Without the log, recovery is impossible. The damaged file remains for inspection.
     cluster.kill(0);
-    damage(&files(".snap")[0]);
+    corrupt(&files(".snap")[0]);
     let wal = cluster.data_dir(0).join("wal");
     for file in std::fs::read_dir(&wal).unwrap() {
         std::fs::remove_file(file.unwrap().path()).unwrap();
     }
-    let rejected = cluster.command(0).output().unwrap();
-    assert!(!rejected.status.success());
-    let text = String::from_utf8_lossy(&rejected.stderr).into_owned() + &String::from_utf8_lossy(&rejected.stdout);
+    let output = cluster.command(0).output().unwrap();
+    assert!(!output.status.success());
+    let text = String::from_utf8_lossy(&output.stderr).into_owned() + &String::from_utf8_lossy(&output.stdout);
     assert!(text.contains("the log is missing, but there is a snapshot up to entry"), "{text}");
-    assert_eq!(cluster.snapshots(0), 1);
+    assert_eq!(cluster.snapshot_count(0), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn causes_come_back_from_ranges_and_watches_and_after_a_restart() {
+async fn ranges_and_watches_return_causes_across_restarts() {
     let mut cluster = Cluster::start(1, &[]).await;
     let cause = Some(Cause {
         cause: "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01".into(),
@@ -147,9 +147,9 @@ async fn causes_come_back_from_ranges_and_watches_and_after_a_restart() {
     let revision = cluster.client(0).kv().delete_range(delete).await.unwrap().into_inner().header.unwrap().revision;
     for _ in 0..2 {
         let client = cluster.client(0);
-        let at = pb::RangeRequest { key: "k".into(), revision: revision - 1, ..Default::default() };
-        assert_eq!(client.kv().range(at).await.unwrap().into_inner().kvs[0].cause, cause);
-        let mut stream = crate::watch::open(&client, "k", revision - 1).await;
+        let request = pb::RangeRequest { key: "k".into(), revision: revision - 1, ..Default::default() };
+        assert_eq!(client.kv().range(request).await.unwrap().into_inner().kvs[0].cause, cause);
+        let mut stream = crate::watch::open_watch(&client, "k", revision - 1).await;
         let mut events = Vec::new();
         while events.len() < 2 {
             events.extend(stream.message().await.unwrap().unwrap().events);
@@ -178,7 +178,7 @@ async fn leases_expire_after_a_restart_and_never_early() {
     let restarted = Instant::now();
     cluster.restart(&[0]).await;
     let client = cluster.client(0);
-    poll::found("the lease to end", TIMEOUT, async || client.get("leased").await.unwrap().is_none().then_some(()))
+    poll::found("the lease to expire", TIMEOUT, async || client.get("leased").await.unwrap().is_none().then_some(()))
         .await
         .unwrap();
     // The new leader restarted the TTL.
@@ -191,9 +191,9 @@ async fn untrusted_clients_are_rejected() {
     assert!(cluster.client_with(0, false).get("a").await.is_err());
     assert!(cluster.client(0).get("a").await.is_ok());
     // A second process on the same data, or different flags for the same data, fails with a clear error.
-    let twice = cluster.command(0).output().unwrap();
-    assert!(!twice.status.success());
-    let text = String::from_utf8_lossy(&twice.stderr).into_owned() + &String::from_utf8_lossy(&twice.stdout);
+    let second = cluster.command(0).output().unwrap();
+    assert!(!second.status.success());
+    let text = String::from_utf8_lossy(&second.stderr).into_owned() + &String::from_utf8_lossy(&second.stdout);
     assert!(text.contains("another process uses this directory"), "{text}");
 }
 
@@ -201,12 +201,12 @@ async fn untrusted_clients_are_rejected() {
 async fn a_full_store_accepts_deletions_and_reports_no_space() {
     let cluster = Cluster::start(1, &["--quota-backend-bytes=1000000"]).await;
     let client = cluster.client(0);
-    let rejected =
-        poll::found("the quota to be spent", TIMEOUT, async || client.put("fill", vec![b'x'; 100_000]).await.err())
+    let error =
+        poll::found("the quota to be exceeded", TIMEOUT, async || client.put("fill", vec![b'x'; 100_000]).await.err())
             .await
             .unwrap();
-    assert_eq!(rejected.code(), tonic::Code::ResourceExhausted);
-    assert_eq!(rejected.message(), "etcdserver: mvcc: database space exceeded");
+    assert_eq!(error.code(), tonic::Code::ResourceExhausted);
+    assert_eq!(error.message(), "etcdserver: mvcc: database space exceeded");
     let delete = pb::DeleteRangeRequest { key: "fill".into(), ..Default::default() };
     client.kv().delete_range(delete.clone()).await.unwrap();
     // Delete in a transaction, as an API server does.

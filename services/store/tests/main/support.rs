@@ -16,7 +16,7 @@ use trireme_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use trireme_proto::etcdserverpb::request_op::Request;
 use trireme_proto::etcdserverpb::watch_client::WatchClient;
 use trireme_proto::store::v1::store_client::StoreClient;
-use trireme_service::tls::{self, Authorities, Identity};
+use trireme_service::tls::{self, CaBundle, Identity};
 use trireme_testkit::poll::{self, TIMEOUT};
 use trireme_testkit::ports;
 
@@ -76,7 +76,7 @@ impl Cluster {
         Self { dir, members: (0..count).map(Member::new).collect(), flags }
     }
 
-    /// Configures a further member that joins the running cluster.
+    /// Configures an additional member that joins the running cluster.
     pub(crate) fn configure_joiner(&mut self) {
         self.members.push(Member { joins: true, ..Member::new(self.members.len()) });
     }
@@ -103,7 +103,7 @@ impl Cluster {
         self.members[i].child = None;
     }
 
-    /// Waits until every member's log records that member `i` has started, which is by its client URL.
+    /// Waits until every member's log contains the client URL of member `i`, which marks it as started.
     pub(crate) async fn wait_until_recorded(&self, i: usize) {
         let url = format!("https://127.0.0.1:{}", self.members[i].client_port);
         let has_record = |member| {
@@ -124,7 +124,7 @@ impl Cluster {
     }
 
     /// How many snapshots a member has on disk.
-    pub(crate) fn snapshots(&self, i: usize) -> usize {
+    pub(crate) fn snapshot_count(&self, i: usize) -> usize {
         let files = std::fs::read_dir(self.data_dir(i).join("snap")).into_iter().flatten();
         files.filter(|file| file.as_ref().unwrap().path().extension().is_some_and(|e| e == "snap")).count()
     }
@@ -159,7 +159,7 @@ impl Cluster {
     }
 
     /// Starts a member's process.
-    pub(crate) fn run(&mut self, i: usize) {
+    pub(crate) fn spawn(&mut self, i: usize) {
         let log = File::options().create(true).append(true).open(self.dir.path().join(format!("log{i}"))).unwrap();
         let mut command = self.command(i);
         command.stdout(log.try_clone().unwrap()).stderr(log);
@@ -167,7 +167,7 @@ impl Cluster {
     }
 
     /// Waits until a member serves linearizable reads.
-    pub(crate) async fn ready(&self, i: usize) {
+    pub(crate) async fn wait_ready(&self, i: usize) {
         poll::found(&format!("member {i} serves"), TIMEOUT, async || self.client(i).read_index().await.ok())
             .await
             .unwrap();
@@ -191,17 +191,17 @@ impl Cluster {
 
     fn signal(&self, i: usize, signal: &str) {
         let id = self.members[i].child.as_ref().unwrap().id();
-        let sent = Command::new("sh").args(["-c", &format!("kill -{signal} {id}")]).status().unwrap();
-        assert!(sent.success(), "{sent}");
+        let status = Command::new("sh").args(["-c", &format!("kill -{signal} {id}")]).status().unwrap();
+        assert!(status.success(), "{status}");
     }
 
     /// Starts stopped members concurrently, and waits until each one serves.
     pub(crate) async fn restart(&mut self, members: &[usize]) {
         for i in members {
-            self.run(*i);
+            self.spawn(*i);
         }
         for i in members {
-            self.ready(*i).await;
+            self.wait_ready(*i).await;
         }
     }
 
@@ -226,12 +226,11 @@ impl Cluster {
         self.client_with(i, true)
     }
 
-    pub(crate) fn client_with(&self, i: usize, identity: bool) -> Client {
+    pub(crate) fn client_with(&self, i: usize, with_cert: bool) -> Client {
         let file = |name: &str| self.dir.path().join(name);
-        let identity = identity.then(|| Identity::from_files(file("member.crt"), file("member.key")).unwrap());
+        let identity = with_cert.then(|| Identity::from_files(file("member.crt"), file("member.key")).unwrap());
         let config =
-            tls::client_config(&Authorities::from_file(file("ca.crt")).unwrap(), identity.as_ref(), tls::ALPN_H2)
-                .unwrap();
+            tls::client_config(&CaBundle::from_file(file("ca.crt")).unwrap(), identity.as_ref(), tls::ALPN_H2).unwrap();
         let url = format!("https://127.0.0.1:{}", self.members[i].client_port);
         Client { channel: tls::channel(&url, Some(config), None).unwrap() }
     }
@@ -274,7 +273,7 @@ pub(crate) struct Client {
 }
 
 /// The end of the range of all keys with a prefix.
-pub(crate) fn end_of(prefix: &str) -> Bytes {
+pub(crate) fn prefix_end(prefix: &str) -> Bytes {
     let mut end = prefix.as_bytes().to_vec();
     *end.last_mut().unwrap() += 1;
     end.into()
@@ -328,7 +327,7 @@ impl Client {
 
     pub(crate) async fn list(&self, prefix: &str, serializable: bool) -> RpcResult<pb::RangeResponse> {
         let key = prefix.to_owned().into();
-        let request = pb::RangeRequest { key, range_end: end_of(prefix), serializable, ..Default::default() };
+        let request = pb::RangeRequest { key, range_end: prefix_end(prefix), serializable, ..Default::default() };
         Ok(self.kv().range(request).await?.into_inner())
     }
 

@@ -4,13 +4,13 @@ use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::support::{Client, Cluster};
 
-const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
-const CALLER: &str = "b7ad6b7169203331";
+const TRACE_ID: &str = "0af7651916cd43dd8448eb211c80319c";
+const CALLER_SPAN_ID: &str = "b7ad6b7169203331";
 
 async fn traced_put(client: &Client) {
     let put = pb::PutRequest { key: "traced".into(), ..Default::default() };
     let mut request = tonic::Request::new(put);
-    request.metadata_mut().insert("traceparent", format!("00-{TRACE}-{CALLER}-01").parse().unwrap());
+    request.metadata_mut().insert("traceparent", format!("00-{TRACE_ID}-{CALLER_SPAN_ID}-01").parse().unwrap());
     client.kv().put(request).await.unwrap();
 }
 
@@ -21,8 +21,8 @@ struct Span {
     name: String,
 }
 
-async fn spans(cluster: &Cluster, i: usize) -> Vec<Span> {
-    let response = cluster.http_get(i, &format!("/debug/spans?trace={TRACE}")).await;
+async fn fetch_spans(cluster: &Cluster, i: usize) -> Vec<Span> {
+    let response = cluster.http_get(i, &format!("/debug/spans?trace={TRACE_ID}")).await;
     let body = response.split_once("\r\n\r\n").unwrap().1;
     let from = body.find(['[', '{']).unwrap();
     let to = body.rfind([']', '}']).unwrap();
@@ -38,32 +38,32 @@ async fn spans(cluster: &Cluster, i: usize) -> Vec<Span> {
 async fn a_traced_write_forms_one_chain_across_members_without_duplicates() {
     let mut cluster = Cluster::start(3, &[]).await;
     let leader = cluster.leader().await;
-    let entry = (leader + 1) % 3;
+    let follower = (leader + 1) % 3;
     // A write without a trace leaves no span.
-    cluster.client(entry).put("untraced", "x").await.unwrap();
-    traced_put(&cluster.client(entry)).await;
-    let all = poll::found("spans of all members", TIMEOUT, async || {
-        let mut all = Vec::new();
+    cluster.client(follower).put("untraced", "x").await.unwrap();
+    traced_put(&cluster.client(follower)).await;
+    let spans = poll::found("spans of all members", TIMEOUT, async || {
+        let mut spans = Vec::new();
         for i in 0..3 {
-            all.extend(spans(&cluster, i).await);
+            spans.extend(fetch_spans(&cluster, i).await);
         }
-        let count = |name: &str| all.iter().filter(|s| s.name == name).count();
-        (count("mvcc.apply") == 3 && count("raft.replicate") >= 2).then_some(all)
+        let count = |name: &str| spans.iter().filter(|s| s.name == name).count();
+        (count("mvcc.apply") == 3 && count("raft.replicate") >= 2).then_some(spans)
     })
     .await
     .unwrap();
-    let one = |name: &str| all.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("no {name} in {all:?}"));
-    assert_eq!(one("kv.Put").parent, CALLER);
-    assert_eq!(one("raft.propose").parent, one("kv.Put").id);
-    for span in all.iter().filter(|s| s.name == "mvcc.apply" || s.name == "raft.replicate") {
-        assert_eq!(span.parent, one("raft.propose").id, "{span:?}");
+    let find = |name: &str| spans.iter().find(|s| s.name == name).unwrap_or_else(|| panic!("no {name} in {spans:?}"));
+    assert_eq!(find("kv.Put").parent, CALLER_SPAN_ID);
+    assert_eq!(find("raft.propose").parent, find("kv.Put").id);
+    for span in spans.iter().filter(|s| s.name == "mvcc.apply" || s.name == "raft.replicate") {
+        assert_eq!(span.parent, find("raft.propose").id, "{span:?}");
     }
     // No span is orphaned.
-    assert!(all.iter().all(|s| s.parent == CALLER || all.iter().any(|p| p.id == s.parent)), "{all:?}");
+    assert!(spans.iter().all(|s| s.parent == CALLER_SPAN_ID || spans.iter().any(|p| p.id == s.parent)), "{spans:?}");
 
     // A restart replays the log, but does not emit its spans again.
     cluster.kill(leader);
     cluster.restart(&[leader]).await;
-    let again = spans(&cluster, leader).await;
-    assert!(again.is_empty(), "{again:?}");
+    let replayed = fetch_spans(&cluster, leader).await;
+    assert!(replayed.is_empty(), "{replayed:?}");
 }

@@ -8,13 +8,13 @@ use trireme_proto::etcdserverpb::watch_request::RequestUnion;
 use trireme_proto::mvccpb::Event;
 use trireme_testkit::poll::TIMEOUT;
 
-use crate::support::{Client, Cluster, end_of};
+use crate::support::{Client, Cluster, prefix_end};
 
 /// Watches one prefix from a revision. The stream is the client's only one.
-pub(crate) async fn open(client: &Client, prefix: &str, start_revision: i64) -> Streaming<pb::WatchResponse> {
+pub(crate) async fn open_watch(client: &Client, prefix: &str, start_revision: i64) -> Streaming<pb::WatchResponse> {
     let create = pb::WatchCreateRequest {
         key: prefix.to_owned().into(),
-        range_end: end_of(prefix),
+        range_end: prefix_end(prefix),
         start_revision,
         prev_kv: true,
         ..Default::default()
@@ -22,7 +22,7 @@ pub(crate) async fn open(client: &Client, prefix: &str, start_revision: i64) -> 
     let (requests, outgoing) = mpsc::channel(4);
     requests.send(pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await.unwrap();
     let stream = client.watches().watch(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
-    // Half-closing is fine: the stream goes on.
+    // Half-closing is fine: the stream stays open.
     drop(requests);
     stream
 }
@@ -30,16 +30,16 @@ pub(crate) async fn open(client: &Client, prefix: &str, start_revision: i64) -> 
 /// Reads events until that revision was seen.
 pub(crate) async fn read_until(stream: &mut Streaming<pb::WatchResponse>, revision: i64) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
-    let mut split = None;
+    let mut last_revision = None;
     let reading = async {
         while events.last().is_none_or(|e| e.kv.as_ref().unwrap().mod_revision < revision) {
             let response = stream.message().await.unwrap().unwrap();
             assert!(!response.canceled, "{response:?}");
             let first = response.events.first().map(|e| e.kv.as_ref().unwrap().mod_revision);
-            if first.is_some() && first == split {
+            if first.is_some() && first == last_revision {
                 panic!("revision {first:?} came in two responses");
             }
-            split = response.events.last().map(|e| e.kv.as_ref().unwrap().mod_revision).or(split);
+            last_revision = response.events.last().map(|e| e.kv.as_ref().unwrap().mod_revision).or(last_revision);
             events.extend(response.events);
         }
     };
@@ -47,10 +47,10 @@ pub(crate) async fn read_until(stream: &mut Streaming<pb::WatchResponse>, revisi
     events
 }
 
-/// Asserts that each of the revisions appears once, in order, with `each` events.
-pub(crate) fn check_each_once(events: &[Event], revisions: std::ops::RangeInclusive<i64>, each: usize) {
+/// Asserts that each of the revisions appears once, in order, with `per_revision` events.
+pub(crate) fn assert_each_once(events: &[Event], revisions: std::ops::RangeInclusive<i64>, per_revision: usize) {
     let seen: Vec<i64> = events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision).collect();
-    let expected: Vec<i64> = revisions.flat_map(|r| std::iter::repeat_n(r, each)).collect();
+    let expected: Vec<i64> = revisions.flat_map(|r| std::iter::repeat_n(r, per_revision)).collect();
     assert_eq!(seen, expected);
 }
 
@@ -67,18 +67,18 @@ async fn watchers_see_the_same_events_from_any_revision() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
-    let mut from_the_start = open(&client, "w/", first).await;
-    let mut from_later = open(&client, "w/", first + 150).await;
+    let mut from_the_start = open_watch(&client, "w/", first).await;
+    let mut from_later = open_watch(&client, "w/", first + 150).await;
     let (mut last, mut from_the_middle) = (first, None);
     for n in 1..=300 {
         last = put_three(&client, n).await;
         if n == 100 {
-            from_the_middle = Some(open(&client, "w/", first + 50).await);
+            from_the_middle = Some(open_watch(&client, "w/", first + 50).await);
         }
     }
-    check_each_once(&read_until(&mut from_the_start, last).await, first..=last, 3);
-    check_each_once(&read_until(&mut from_later, last).await, first + 150..=last, 3);
-    check_each_once(&read_until(&mut from_the_middle.unwrap(), last).await, first + 50..=last, 3);
+    assert_each_once(&read_until(&mut from_the_start, last).await, first..=last, 3);
+    assert_each_once(&read_until(&mut from_later, last).await, first + 150..=last, 3);
+    assert_each_once(&read_until(&mut from_the_middle.unwrap(), last).await, first + 50..=last, 3);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -86,7 +86,7 @@ async fn a_slow_watcher_blocks_no_writes_and_misses_nothing() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
-    let mut slow = open(&client, "w/", first + 1).await;
+    let mut slow = open_watch(&client, "w/", first + 1).await;
     // Far more than the flow control windows and queues can hold.
     let mut puts = tokio::task::JoinSet::new();
     for i in 0..200 {
@@ -99,8 +99,8 @@ async fn a_slow_watcher_blocks_no_writes_and_misses_nothing() {
             last = last.max(revision.unwrap());
         }
     };
-    tokio::time::timeout(TIMEOUT, writing).await.expect("writes go on");
-    check_each_once(&read_until(&mut slow, last).await, first + 1..=last, 1);
+    tokio::time::timeout(TIMEOUT, writing).await.expect("writes must not block");
+    assert_each_once(&read_until(&mut slow, last).await, first + 1..=last, 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -108,18 +108,18 @@ async fn a_compaction_cancels_only_watches_of_compacted_revisions() {
     let cluster = Cluster::start(1, &[]).await;
     let client = cluster.client(0);
     let first = put_three(&client, 0).await;
-    let mut running = open(&client, "w/", first + 1).await;
+    let mut running = open_watch(&client, "w/", first + 1).await;
     let mut last = first;
     for n in 1..=50 {
         last = put_three(&client, n).await;
         client.compact(last).await.unwrap();
     }
-    check_each_once(&read_until(&mut running, last).await, first + 1..=last, 3);
-    let mut gone = open(&client, "w/", first).await;
-    assert!(gone.message().await.unwrap().unwrap().created);
-    let ended = gone.message().await.unwrap().unwrap();
-    assert!(ended.canceled);
-    assert_eq!(ended.compact_revision, last);
+    assert_each_once(&read_until(&mut running, last).await, first + 1..=last, 3);
+    let mut stale = open_watch(&client, "w/", first).await;
+    assert!(stale.message().await.unwrap().unwrap().created);
+    let response = stale.message().await.unwrap().unwrap();
+    assert!(response.canceled);
+    assert_eq!(response.compact_revision, last);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -128,11 +128,11 @@ async fn a_compaction_cancels_only_the_affected_watches_of_a_slow_stream() {
     let client = cluster.client(0);
     // Two watches on one stream: one will miss events, and the other waits for a future revision.
     let first = client.put("a/0", "x").await.unwrap();
-    let awaited = first + 6001;
+    let future_revision = first + 6001;
     let create = |prefix: &str, id, start_revision| pb::WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(pb::WatchCreateRequest {
             key: prefix.to_owned().into(),
-            range_end: end_of(prefix),
+            range_end: prefix_end(prefix),
             start_revision,
             watch_id: id,
             ..Default::default()
@@ -140,7 +140,7 @@ async fn a_compaction_cancels_only_the_affected_watches_of_a_slow_stream() {
     };
     let (requests, outgoing) = mpsc::channel(4);
     requests.send(create("a/", 1, first + 1)).await.unwrap();
-    requests.send(create("b/", 2, awaited)).await.unwrap();
+    requests.send(create("b/", 2, future_revision)).await.unwrap();
     let mut stream = client.watches().watch(ReceiverStream::new(outgoing)).await.unwrap().into_inner();
     for _ in 0..2 {
         assert!(stream.message().await.unwrap().unwrap().created);
@@ -150,17 +150,18 @@ async fn a_compaction_cancels_only_the_affected_watches_of_a_slow_stream() {
         let puts = (0..100).map(|i| client.put("a/x", vec![b'x'; 4000 + batch + i]));
         futures::future::try_join_all(puts).await.unwrap();
     }
-    let wanted = client.put("b/0", "x").await.unwrap();
-    assert_eq!(wanted, awaited);
+    let revision = client.put("b/0", "x").await.unwrap();
+    assert_eq!(revision, future_revision);
     let last = client.put("b/1", "x").await.unwrap();
-    client.compact(wanted).await.unwrap();
+    client.compact(revision).await.unwrap();
     let mut seen = Vec::new();
     while !seen.contains(&last) {
-        let response = tokio::time::timeout(TIMEOUT, stream.message()).await.expect("goes on").unwrap().unwrap();
+        let response =
+            tokio::time::timeout(TIMEOUT, stream.message()).await.expect("the stream stalled").unwrap().unwrap();
         match response.watch_id {
-            1 => assert!(!response.canceled || response.compact_revision == wanted),
+            1 => assert!(!response.canceled || response.compact_revision == revision),
             _ => seen.extend(response.events.iter().map(|e| e.kv.as_ref().unwrap().mod_revision)),
         }
     }
-    assert_eq!(seen, [wanted, last], "each once, in order");
+    assert_eq!(seen, [revision, last], "each once, in order");
 }

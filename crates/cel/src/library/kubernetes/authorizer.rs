@@ -9,7 +9,7 @@ use std::sync::Arc;
 use trireme_machinery::names;
 
 use crate::error::Error;
-use crate::function::{Body, Function, Price, price};
+use crate::function::{Body, CostFn, Function, cost};
 use crate::meter::Meter;
 use crate::types::Type;
 use crate::value::{Named, Value};
@@ -22,13 +22,13 @@ const DECISION: &str = "kubernetes.authorization.Decision";
 
 /// Authorizes on behalf of the requesting user.
 pub trait Authorizer: Debug + Send + Sync {
-    /// Whether the user, or the service account in the question, is authorized.
-    fn authorize(&self, question: &Question) -> Answer;
+    /// Whether the user, or the service account in the request, is authorized.
+    fn authorize(&self, request: &AccessRequest) -> AccessDecision;
 }
 
 /// The attributes of an authorization check. Empty fields are unset.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Question {
+pub struct AccessRequest {
     /// The namespace and name of the service account to check; `None` for the requesting user.
     pub service_account: Option<(String, String)>,
     /// The API verb, or the method of a non-resource request.
@@ -53,7 +53,7 @@ pub struct Question {
 
 /// An authorizer's decision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Answer {
+pub struct AccessDecision {
     /// Whether it is allowed. No opinion counts as denied.
     pub allowed: bool,
     /// The reason.
@@ -65,8 +65,8 @@ pub struct Answer {
 /// A check under construction.
 #[derive(Debug, Clone)]
 struct Check {
-    whom: Arc<dyn Authorizer>,
-    question: Question,
+    authorizer: Arc<dyn Authorizer>,
+    request: AccessRequest,
     /// The builder's stage, which is the name of its type.
     stage: &'static str,
 }
@@ -85,19 +85,19 @@ pub fn resource_check_type() -> Type {
 
 /// The value of the variable `authorizer`.
 #[must_use]
-pub fn authorizer(whom: Arc<dyn Authorizer>) -> Value {
-    Value::opaque(Check { whom, question: Question::default(), stage: AUTHORIZER })
+pub fn authorizer(authorizer: Arc<dyn Authorizer>) -> Value {
+    Value::opaque(Check { authorizer, request: AccessRequest::default(), stage: AUTHORIZER })
 }
 
-/// The value of the variable `authorizer.requestResource`. `about` specifies everything but the verb.
+/// The value of the variable `authorizer.requestResource`. `request` specifies everything but the verb.
 #[must_use]
-pub fn resource_check(whom: Arc<dyn Authorizer>, about: Question) -> Value {
-    Value::opaque(Check { whom, question: about, stage: RESOURCE })
+pub fn resource_check(authorizer: Arc<dyn Authorizer>, request: AccessRequest) -> Value {
+    Value::opaque(Check { authorizer, request, stage: RESOURCE })
 }
 
 impl PartialEq for Check {
     fn eq(&self, other: &Self) -> bool {
-        Arc::ptr_eq(&self.whom, &other.whom) && self.question == other.question
+        Arc::ptr_eq(&self.authorizer, &other.authorizer) && self.request == other.request
     }
 }
 
@@ -107,42 +107,42 @@ impl Named for Check {
     }
 }
 
-impl Named for Answer {
+impl Named for AccessDecision {
     fn type_name(&self) -> &'static str {
         DECISION
     }
 }
 
 /// The cost of parsing a selector: its text, plus one requirement per two characters.
-const SELECTOR: Price = |sizes| {
+const SELECTOR_COST: CostFn = |sizes| {
     let size = sizes.get(1).copied().unwrap_or(1);
-    price::traverse(size).saturating_add(size.div_ceil(2).saturating_mul(50)).saturating_add(10)
+    cost::traverse(size).saturating_add(size.div_ceil(2).saturating_mul(50)).saturating_add(10)
 };
 
 pub(super) fn functions() -> Vec<Function> {
     let setters: [(&'static str, &'static str, &'static str, Body); 6] = [
-        (AUTHORIZER, "group", GROUP, |args, _| with_attribute(args, GROUP, |question, text| question.group = text)),
+        (AUTHORIZER, "group", GROUP, |args, _| with_attribute(args, GROUP, |request, text| request.group = text)),
         (RESOURCE, "subresource", RESOURCE, |args, _| {
-            with_attribute(args, RESOURCE, |question, text| question.subresource = text)
+            with_attribute(args, RESOURCE, |request, text| request.subresource = text)
         }),
         (RESOURCE, "namespace", RESOURCE, |args, _| {
-            with_attribute(args, RESOURCE, |question, text| question.namespace = text)
+            with_attribute(args, RESOURCE, |request, text| request.namespace = text)
         }),
-        (RESOURCE, "name", RESOURCE, |args, _| with_attribute(args, RESOURCE, |question, text| question.name = text)),
+        (RESOURCE, "name", RESOURCE, |args, _| with_attribute(args, RESOURCE, |request, text| request.name = text)),
         (AUTHORIZER, "path", PATH, |args, _| {
-            not_empty(args, "path must not be empty")?;
-            with_attribute(args, PATH, |question, text| question.path = Some(text))
+            require_non_empty(args, "path must not be empty")?;
+            with_attribute(args, PATH, |request, text| request.path = Some(text))
         }),
         (GROUP, "resource", RESOURCE, |args, _| {
-            not_empty(args, "resource must not be empty")?;
-            with_attribute(args, RESOURCE, |question, text| question.resource = text)
+            require_non_empty(args, "resource must not be empty")?;
+            with_attribute(args, RESOURCE, |request, text| request.resource = text)
         }),
     ];
-    let add_check = |function: Function, of| {
-        function.member(&[Type::opaque(of), Type::String], Type::opaque(DECISION), check).priced(|_| 350_000)
+    let add_check = |function: Function, target| {
+        function.member(&[Type::opaque(target), Type::String], Type::opaque(DECISION), check).with_cost(|_| 350_000)
     };
     let resource = Type::opaque(RESOURCE);
-    let decision_type = [Type::opaque(DECISION)];
+    let decision_target = [Type::opaque(DECISION)];
     let mut functions = vec![
         Function::new("serviceAccount").member(
             &[authorizer_type(), Type::String, Type::String],
@@ -151,44 +151,44 @@ pub(super) fn functions() -> Vec<Function> {
         ),
         Function::new("fieldSelector")
             .member(&[resource.clone(), Type::String], resource.clone(), |args, _| {
-                with_attribute(args, RESOURCE, |question, text| question.field_selector = text)
+                with_attribute(args, RESOURCE, |request, text| request.field_selector = text)
             })
-            .priced(SELECTOR),
+            .with_cost(SELECTOR_COST),
         Function::new("labelSelector")
             .member(&[resource.clone(), Type::String], resource, |args, _| {
-                with_attribute(args, RESOURCE, |question, text| question.label_selector = text)
+                with_attribute(args, RESOURCE, |request, text| request.label_selector = text)
             })
-            .priced(SELECTOR),
+            .with_cost(SELECTOR_COST),
         add_check(add_check(Function::new("check"), PATH), RESOURCE),
         Function::new("allowed")
-            .member(&decision_type, Type::Bool, |args, _| of(args, |decision_type| decision_type.allowed.into())),
-        Function::new("reason").member(&decision_type, Type::String, |args, _| {
-            of(args, |decision_type| Value::string(&*decision_type.reason))
+            .member(&decision_target, Type::Bool, |args, _| decision_field(args, |decision| decision.allowed.into())),
+        Function::new("reason").member(&decision_target, Type::String, |args, _| {
+            decision_field(args, |decision| Value::string(&*decision.reason))
         }),
-        Function::new("errored").member(&decision_type, Type::Bool, |args, _| {
-            of(args, |decision_type| decision_type.error.is_some().into())
+        Function::new("errored").member(&decision_target, Type::Bool, |args, _| {
+            decision_field(args, |decision| decision.error.is_some().into())
         }),
-        Function::new("error").member(&decision_type, Type::String, |args, _| {
-            of(args, |decision_type| Value::string(decision_type.error.as_deref().unwrap_or("")))
+        Function::new("error").member(&decision_target, Type::String, |args, _| {
+            decision_field(args, |decision| Value::string(decision.error.as_deref().unwrap_or("")))
         }),
     ];
-    functions.extend(setters.into_iter().map(|(of, name, makes, body)| {
-        Function::new(name).member(&[Type::opaque(of), Type::String], Type::opaque(makes), body)
+    functions.extend(setters.into_iter().map(|(target, name, result, body)| {
+        Function::new(name).member(&[Type::opaque(target), Type::String], Type::opaque(result), body)
     }));
     functions
 }
 
 /// Returns the check with one more attribute set.
-fn with_attribute(args: &[Value], stage: &'static str, set: fn(&mut Question, String)) -> Result<Value, Error> {
+fn with_attribute(args: &[Value], stage: &'static str, set: fn(&mut AccessRequest, String)) -> Result<Value, Error> {
     let [check, Value::String(text)] = args else { return Err(Error::no_such_overload()) };
     let mut check = Check { stage, ..check.as_opaque::<Check>()?.clone() };
-    set(&mut check.question, text.to_string());
+    set(&mut check.request, text.to_string());
     Ok(Value::opaque(check))
 }
 
-fn not_empty(args: &[Value], why: &str) -> Result<(), Error> {
+fn require_non_empty(args: &[Value], message: &str) -> Result<(), Error> {
     match args {
-        [_, Value::String(text)] if text.trim().is_empty() => Err(Error::evaluate(why)),
+        [_, Value::String(text)] if text.trim().is_empty() => Err(Error::evaluate(message)),
         _ => Ok(()),
     }
 }
@@ -202,19 +202,29 @@ fn service_account(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
         return Err(Error::evaluate("Invalid service account namespace"));
     }
     let mut check = check.as_opaque::<Check>()?.clone();
-    check.question.service_account = Some((namespace.to_string(), name.to_string()));
+    check.request.service_account = Some((namespace.to_string(), name.to_string()));
     Ok(Value::opaque(check))
 }
 
 fn check(args: &[Value], _: &mut Meter) -> Result<Value, Error> {
     let [check, Value::String(verb)] = args else { return Err(Error::no_such_overload()) };
     let check: &Check = check.as_opaque()?;
-    Ok(Value::opaque(check.whom.authorize(&Question { verb: verb.to_string(), ..check.question.clone() })))
+    Ok(Value::opaque(check.authorizer.authorize(&AccessRequest { verb: verb.to_string(), ..check.request.clone() })))
 }
 
-fn of(args: &[Value], part: fn(&Answer) -> Value) -> Result<Value, Error> {
+fn decision_field(args: &[Value], field: fn(&AccessDecision) -> Value) -> Result<Value, Error> {
     match args {
-        [decision_type] => Ok(part(decision_type.as_opaque()?)),
+        [decision] => Ok(field(decision.as_opaque()?)),
         _ => Err(Error::no_such_overload()),
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `AccessRequest`")]
+pub type Question = AccessRequest;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `AccessDecision`")]
+pub type Answer = AccessDecision;

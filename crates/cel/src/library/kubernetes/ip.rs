@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use trireme_machinery::go::quote;
 
-use super::READ;
+use super::READ_COST;
 use crate::error::Error;
 use crate::function::{Body, Function};
 use crate::types::Type;
@@ -25,13 +25,13 @@ impl Named for IpAddr {
 
 pub(super) fn functions() -> Vec<Function> {
     let ip = Type::opaque(NAME);
-    let own = std::slice::from_ref(&ip);
-    let tests: [(&'static str, Body); 5] = [
-        ("isUnspecified", |args, _| test(args, IpAddr::is_unspecified)),
-        ("isLoopback", |args, _| test(args, IpAddr::is_loopback)),
-        ("isLinkLocalMulticast", |args, _| test(args, is_link_local_multicast)),
-        ("isLinkLocalUnicast", |args, _| test(args, is_link_local_unicast)),
-        ("isGlobalUnicast", |args, _| test(args, is_global_unicast)),
+    let target = std::slice::from_ref(&ip);
+    let predicates: [(&'static str, Body); 5] = [
+        ("isUnspecified", |args, _| predicate(args, IpAddr::is_unspecified)),
+        ("isLoopback", |args, _| predicate(args, IpAddr::is_loopback)),
+        ("isLinkLocalMulticast", |args, _| predicate(args, is_link_local_multicast)),
+        ("isLinkLocalUnicast", |args, _| predicate(args, is_link_local_unicast)),
+        ("isGlobalUnicast", |args, _| predicate(args, is_global_unicast)),
     ];
     let mut functions = vec![
         Function::new("ip")
@@ -39,35 +39,35 @@ pub(super) fn functions() -> Vec<Function> {
                 [Value::String(text)] => parse(text).map(Value::opaque),
                 _ => Err(Error::no_such_overload()),
             })
-            .priced(READ),
+            .with_cost(READ_COST),
         Function::new("isIP")
             .global(&[Type::String], Type::Bool, |args, _| match args {
                 [Value::String(text)] => Ok(Value::Bool(parse(text).is_ok())),
                 _ => Err(Error::no_such_overload()),
             })
-            .priced(READ),
+            .with_cost(READ_COST),
         Function::new("ip.isCanonical")
             .global(&[Type::String], Type::Bool, |args, _| match args {
                 [Value::String(text)] => Ok(Value::Bool(parse(text)?.to_string() == **text)),
                 _ => Err(Error::no_such_overload()),
             })
-            .priced(|sizes| sizes.first().copied().unwrap_or(1).div_ceil(5)),
-        Function::new("family").member(own, Type::Int, |args, _| match args {
+            .with_cost(|sizes| sizes.first().copied().unwrap_or(1).div_ceil(5)),
+        Function::new("family").member(target, Type::Int, |args, _| match args {
             [ip] => Ok(Value::Int(if ip.as_opaque::<IpAddr>()?.is_ipv4() { 4 } else { 6 })),
             _ => Err(Error::no_such_overload()),
         }),
-        Function::new("string").global(own, Type::String, |args, _| match args {
+        Function::new("string").global(target, Type::String, |args, _| match args {
             [ip] => Ok(Value::string(ip.as_opaque::<IpAddr>()?.to_string())),
             _ => Err(Error::no_such_overload()),
         }),
     ];
-    functions.extend(tests.into_iter().map(|(name, body)| Function::new(name).member(own, Type::Bool, body)));
+    functions.extend(predicates.into_iter().map(|(name, body)| Function::new(name).member(target, Type::Bool, body)));
     functions
 }
 
-fn test(args: &[Value], test: fn(&IpAddr) -> bool) -> Result<Value, Error> {
+fn predicate(args: &[Value], predicate: fn(&IpAddr) -> bool) -> Result<Value, Error> {
     match args {
-        [ip] => Ok(Value::Bool(test(ip.as_opaque()?))),
+        [ip] => Ok(Value::Bool(predicate(ip.as_opaque()?))),
         _ => Err(Error::no_such_overload()),
     }
 }
@@ -75,33 +75,33 @@ fn test(args: &[Value], test: fn(&IpAddr) -> bool) -> Result<Value, Error> {
 /// Parses an address.
 pub(super) fn parse(text: &str) -> Result<IpAddr, Error> {
     let quoted = quote(text);
-    let plain = text.split_once('%').filter(|(ip, zone)| ip.contains(':') && !zone.is_empty());
-    let zoned = plain.is_some();
-    match plain.map_or(text, |(ip, _)| ip).parse() {
+    let with_zone = text.split_once('%').filter(|(ip, zone)| ip.contains(':') && !zone.is_empty());
+    let zoned = with_zone.is_some();
+    match with_zone.map_or(text, |(ip, _)| ip).parse() {
         Ok(_) if zoned => Err(Error::evaluate(format!("IP address {quoted} with zone value is not allowed"))),
         Ok(IpAddr::V6(ip)) if ip.to_ipv4_mapped().is_some() => {
             Err(Error::evaluate(format!("IPv4-mapped IPv6 address {quoted} is not allowed")))
         }
         Ok(ip) => Ok(ip),
         Err(_) => {
-            let why = parse_error(text);
-            Err(Error::evaluate(format!("IP Address {quoted} parse error during conversion from string: {why}")))
+            let reason = parse_error(text);
+            Err(Error::evaluate(format!("IP Address {quoted} parse error during conversion from string: {reason}")))
         }
     }
 }
 
 /// Go's error for an invalid address.
 pub(super) fn parse_error(text: &str) -> String {
-    let why = match text.find(['.', ':', '%']) {
+    let reason = match text.find(['.', ':', '%']) {
         None => "unable to parse IP".to_owned(),
         Some(at) if text[at..].starts_with('%') => "missing IPv6 address".to_owned(),
-        Some(at) if text[at..].starts_with('.') => ipv4(text),
-        Some(_) => ipv6(text),
+        Some(at) if text[at..].starts_with('.') => ipv4_error(text),
+        Some(_) => ipv6_error(text),
     };
-    format!("ParseAddr({}): {why}", quote(text))
+    format!("ParseAddr({}): {reason}", quote(text))
 }
 
-fn ipv4(text: &str) -> String {
+fn ipv4_error(text: &str) -> String {
     let fields: Vec<&str> = text.split('.').collect();
     for (index, field) in fields.iter().enumerate() {
         let rest: String = fields[index..].join(".");
@@ -125,7 +125,7 @@ fn ipv4(text: &str) -> String {
     "IPv4 address too short".to_owned()
 }
 
-fn ipv6(text: &str) -> String {
+fn ipv6_error(text: &str) -> String {
     let after = text.split_once("::").map(|(_, after)| after);
     match after {
         Some(rest) if rest.starts_with(':') => {

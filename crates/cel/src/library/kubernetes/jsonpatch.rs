@@ -1,6 +1,6 @@
 //! `jsonpatch.escapeKey('a/b')` escapes a key for the path of a JSON patch.
 
-use super::READ;
+use super::READ_COST;
 use crate::error::Error;
 use crate::function::Function;
 use crate::types::Type;
@@ -11,5 +11,5 @@ pub(super) fn functions() -> Vec<Function> {
         [Value::String(key)] => Ok(Value::string(key.replace('~', "~0").replace('/', "~1"))),
         _ => Err(Error::no_such_overload()),
     });
-    vec![escape.priced(READ).sized(|sizes| sizes.first().copied().unwrap_or(1))]
+    vec![escape.with_cost(READ_COST).with_result_size(|sizes| sizes.first().copied().unwrap_or(1))]
 }

@@ -10,11 +10,11 @@ mod regex;
 mod semver;
 pub(super) mod urls;
 
-use crate::function::{Function, Price, price};
+use crate::function::{CostFn, Function, cost};
 
 pub(super) fn functions() -> Vec<Function> {
-    let mut all = authorizer::functions();
-    for more in [
+    let mut functions = authorizer::functions();
+    for group in [
         cidr::functions(),
         format::functions(),
         ip::functions(),
@@ -24,10 +24,10 @@ pub(super) fn functions() -> Vec<Function> {
         semver::functions(),
         urls::functions(),
     ] {
-        all.extend(more);
+        functions.extend(group);
     }
-    all
+    functions
 }
 
 /// The cost of reading the string in the first argument.
-const READ: Price = |sizes| price::traverse(sizes.first().copied().unwrap_or(1));
+const READ_COST: CostFn = |sizes| cost::traverse(sizes.first().copied().unwrap_or(1));

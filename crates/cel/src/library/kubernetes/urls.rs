@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use trireme_machinery::go::quote;
 
-use super::READ;
+use super::READ_COST;
 use crate::error::Error;
 use crate::function::{Body, Function};
 use crate::types::Type;
@@ -34,32 +34,32 @@ impl Named for Url {
 
 pub(super) fn functions() -> Vec<Function> {
     let url = Type::opaque(NAME);
-    let own = std::slice::from_ref(&url);
-    let parts: [(&'static str, Body); 5] = [
-        ("getScheme", |args, _| part(args, |url| url.scheme.clone())),
-        ("getHost", |args, _| part(args, |url| url.host.clone())),
-        ("getHostname", |args, _| part(args, |url| url.host_and_port().0.to_owned())),
-        ("getPort", |args, _| part(args, |url| url.host_and_port().1.to_owned())),
-        ("getEscapedPath", |args, _| part(args, Url::escaped_path)),
+    let target = std::slice::from_ref(&url);
+    let getters: [(&'static str, Body); 5] = [
+        ("getScheme", |args, _| get(args, |url| url.scheme.clone())),
+        ("getHost", |args, _| get(args, |url| url.host.clone())),
+        ("getHostname", |args, _| get(args, |url| url.host_and_port().0.to_owned())),
+        ("getPort", |args, _| get(args, |url| url.host_and_port().1.to_owned())),
+        ("getEscapedPath", |args, _| get(args, Url::escaped_path)),
     ];
     let mut functions: Vec<Function> =
-        parts.into_iter().map(|(name, body)| Function::new(name).member(own, Type::String, body)).collect();
+        getters.into_iter().map(|(name, body)| Function::new(name).member(target, Type::String, body)).collect();
     functions.extend([
         Function::new("url")
             .global(&[Type::String], url.clone(), |args, _| match args {
-                [Value::String(text)] => read(text)
-                    .map(Value::opaque)
-                    .map_err(|why| Error::evaluate(format!("URL parse error during conversion from string: {why}"))),
+                [Value::String(text)] => parse_with_fragment(text).map(Value::opaque).map_err(|reason| {
+                    Error::evaluate(format!("URL parse error during conversion from string: {reason}"))
+                }),
                 _ => Err(Error::no_such_overload()),
             })
-            .priced(READ)
-            .sized(|sizes| sizes.first().copied().unwrap_or(1)),
+            .with_cost(READ_COST)
+            .with_result_size(|sizes| sizes.first().copied().unwrap_or(1)),
         Function::new("isURL").global(&[Type::String], Type::Bool, |args, _| match args {
-            [Value::String(text)] => Ok(Value::Bool(request(text).is_ok())),
+            [Value::String(text)] => Ok(Value::Bool(parse_request_uri(text).is_ok())),
             _ => Err(Error::no_such_overload()),
         }),
         Function::new("getQuery").member(
-            own,
+            target,
             Type::map(Type::String, Type::list(Type::String)),
             |args, _| match args {
                 [url] => Ok(Value::Map(Map::new(url.as_opaque::<Url>()?.query()))),
@@ -70,28 +70,28 @@ pub(super) fn functions() -> Vec<Function> {
     functions
 }
 
-fn part(args: &[Value], part: fn(&Url) -> String) -> Result<Value, Error> {
+fn get(args: &[Value], get: fn(&Url) -> String) -> Result<Value, Error> {
     match args {
-        [url] => Ok(Value::string(part(url.as_opaque()?))),
+        [url] => Ok(Value::string(get(url.as_opaque()?))),
         _ => Err(Error::no_such_overload()),
     }
 }
 
 /// Parses a request URI, splitting off its fragment.
-fn read(text: &str) -> Result<Url, String> {
-    request(text)?;
+fn parse_with_fragment(text: &str) -> Result<Url, String> {
+    parse_request_uri(text)?;
     let (address, fragment) = text.split_once('#').unwrap_or((text, ""));
-    unescape(fragment, Component::Path).map_err(|why| failed(text, &why))?;
-    Ok(Url { fragment: fragment.to_owned(), ..request(address)? })
+    unescape(fragment, Component::Path).map_err(|reason| parse_error(text, &reason))?;
+    Ok(Url { fragment: fragment.to_owned(), ..parse_request_uri(address)? })
 }
 
-fn failed(text: &str, why: &str) -> String {
-    format!("parse {}: {why}", quote(text))
+fn parse_error(text: &str, reason: &str) -> String {
+    format!("parse {}: {reason}", quote(text))
 }
 
 /// Parses a request URI: an absolute path or URL. The error is Go's.
-pub(super) fn request(text: &str) -> Result<Url, String> {
-    parse(text).map_err(|why| failed(text, &why))
+pub(super) fn parse_request_uri(text: &str) -> Result<Url, String> {
+    parse(text).map_err(|reason| parse_error(text, &reason))
 }
 
 /// Whether Go's `url.ParseRequestURI` accepts a text.
@@ -141,14 +141,14 @@ fn parse(text: &str) -> Result<Url, String> {
             return Err("net/url: invalid userinfo".to_owned());
         }
         unescape(user, Component::Path)?;
-        (url.user, url.host, path) = (user.to_owned(), read_host(host)?, after);
+        (url.user, url.host, path) = (user.to_owned(), parse_host(host)?, after);
     }
     unescape(path, Component::Path)?;
     url.path = path.to_owned();
     Ok(url)
 }
 
-fn read_host(host: &str) -> Result<String, String> {
+fn parse_host(host: &str) -> Result<String, String> {
     let port = match host.strip_prefix('[') {
         Some(inside) => inside.rsplit_once(']').ok_or("missing ']' in host")?.1,
         None => host.rfind(':').map_or("", |colon| &host[colon..]),
@@ -172,7 +172,7 @@ enum Component {
 }
 
 /// Decodes percent escapes.
-fn unescape(text: &str, place: Component) -> Result<String, String> {
+fn unescape(text: &str, component: Component) -> Result<String, String> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [first, after @ ..] = rest {
@@ -183,17 +183,17 @@ fn unescape(text: &str, place: Component) -> Result<String, String> {
                 let code = code.filter(|code| code.bytes().all(|b| b.is_ascii_hexdigit()));
                 let code = code.and_then(|code| u8::from_str_radix(code, 16).ok());
                 // In a host, only non-ASCII bytes and the `%` before a zone may be escaped.
-                match code.filter(|code| place != Component::Host || *code >= 0x80 || *code == b'%') {
+                match code.filter(|code| component != Component::Host || *code >= 0x80 || *code == b'%') {
                     Some(code) => out.push(code),
                     None => {
-                        let shown = String::from_utf8_lossy(after.get(..2).unwrap_or(after));
-                        return Err(format!("invalid URL escape {}", quote(&format!("%{shown}"))));
+                        let escape = String::from_utf8_lossy(after.get(..2).unwrap_or(after));
+                        return Err(format!("invalid URL escape {}", quote(&format!("%{escape}"))));
                     }
                 }
                 rest = &after[2..];
             }
-            b'+' if place == Component::Query => out.push(b' '),
-            b if place == Component::Host && b.is_ascii() && !is_in_host(*b) => {
+            b'+' if component == Component::Query => out.push(b' '),
+            b if component == Component::Host && b.is_ascii() && !is_host_byte(*b) => {
                 return Err(format!("invalid character {} in host name", quote(&char::from(*b).to_string())));
             }
             b => out.push(*b),
@@ -202,7 +202,7 @@ fn unescape(text: &str, place: Component) -> Result<String, String> {
     Ok(String::from_utf8_lossy(&out).into_owned())
 }
 
-fn is_in_host(b: u8) -> bool {
+fn is_host_byte(b: u8) -> bool {
     b.is_ascii_alphanumeric() || b"-_.~!$&'()*+,;=:[]<>\"".contains(&b)
 }
 
@@ -216,13 +216,13 @@ impl Url {
 
     /// The path as written if that is a valid encoding, or else escaped.
     fn escaped_path(&self) -> String {
-        let is_plain = |b: u8| b.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&b);
-        if self.path.bytes().all(|b| is_plain(b) || b"!'()*[]%".contains(&b)) {
+        let is_unescaped = |b: u8| b.is_ascii_alphanumeric() || b"-_.~$&+,/:;=@".contains(&b);
+        if self.path.bytes().all(|b| is_unescaped(b) || b"!'()*[]%".contains(&b)) {
             return self.path.clone();
         }
         let path = unescape(&self.path, Component::Path).unwrap_or_default();
         path.bytes().fold(String::new(), |mut out, b| {
-            if is_plain(b) {
+            if is_unescaped(b) {
                 out.push(char::from(b))
             } else {
                 out.push_str(&format!("%{b:02X}"))
@@ -233,13 +233,13 @@ impl Url {
 
     /// The query's values by name. Malformed pairs are skipped.
     fn query(&self) -> BTreeMap<Key, Value> {
-        let mut found: BTreeMap<String, Vec<Value>> = BTreeMap::new();
+        let mut values_by_name: BTreeMap<String, Vec<Value>> = BTreeMap::new();
         for pair in self.query.split('&').filter(|pair| !pair.is_empty() && !pair.contains(';')) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             if let (Ok(name), Ok(value)) = (unescape(name, Component::Query), unescape(value, Component::Query)) {
-                found.entry(name).or_default().push(Value::string(value));
+                values_by_name.entry(name).or_default().push(Value::string(value));
             }
         }
-        found.into_iter().map(|(name, values)| (Key::String(name.into()), Value::list(values))).collect()
+        values_by_name.into_iter().map(|(name, values)| (Key::String(name.into()), Value::list(values))).collect()
     }
 }

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::{LeaseManager, with_timeout};
 use crate::leases::balance::{Assignment, Shard};
 use crate::leases::id::LeaseId;
-use crate::leases::record::{Move, Records};
+use crate::leases::record::{RecordStore, RecordUpdate};
 
 /// Leases that are balanced together: all shards, or the parts of one.
 pub(super) struct Pool {
@@ -19,10 +19,10 @@ pub(super) struct Pool {
     pub(super) assignment: Assignment,
 }
 
-impl<R: Records> LeaseManager<R> {
+impl<R: RecordStore> LeaseManager<R> {
     pub(super) async fn acquire_or_rebalance(&mut self) {
-        let counted = self.single || self.snapshot.shards.is_some();
-        if !counted || self.heartbeat_revision == 0 || self.is_paused() {
+        let has_shard_count = self.single || self.snapshot.shards.is_some();
+        if !has_shard_count || self.heartbeat_revision == 0 || self.is_paused() {
             // A worker without a Lease can hold no shards.
             return;
         }
@@ -40,13 +40,13 @@ impl<R: Records> LeaseManager<R> {
         let shards = self.pool((0..self.shards).map(LeaseId::of_shard));
         let parts: Vec<Pool> = self.snapshot.split_shards().map(|shard| self.pool(LeaseId::of_parts(shard))).collect();
         if !self.free.is_empty() {
-            let mine = parts.iter().chain([&shards]).flat_map(|pool| pool.free_for(&self.identity));
-            let overdue = self.free.iter().filter(|(id, since)| now.duration_since(**since) >= self.grace(**id));
-            let mut wanted: Vec<LeaseId> = mine.chain(overdue.map(|(id, _)| *id)).collect();
-            wanted.sort_unstable();
-            wanted.dedup();
-            self.acquire(wanted).await;
-        } else if self.leaving.is_none() && !parts.iter().any(|pool| self.rebalance_parts(pool)) {
+            let assigned = parts.iter().chain([&shards]).flat_map(|pool| pool.free_for(&self.identity));
+            let overdue = self.free.iter().filter(|(id, since)| now.duration_since(**since) >= self.grace_period(**id));
+            let mut to_acquire: Vec<LeaseId> = assigned.chain(overdue.map(|(id, _)| *id)).collect();
+            to_acquire.sort_unstable();
+            to_acquire.dedup();
+            self.acquire(to_acquire).await;
+        } else if self.handover.is_none() && !parts.iter().any(|pool| self.rebalance_parts(pool)) {
             self.rebalance(&shards);
         }
     }
@@ -59,28 +59,28 @@ impl<R: Records> LeaseManager<R> {
             return;
         };
         let now = Instant::now();
-        let since = self.rebalance_at.get_or_insert(now + self.duration * 2);
+        let due = self.rebalance_at.get_or_insert(now + self.duration * 2);
         if transfer.urgent {
-            *since = now.min(*since);
+            *due = now.min(*due);
         }
-        if now >= *since && pool.workers[transfer.from] == self.identity {
-            self.give(pool.ids[transfer.shard as usize], pool.workers[transfer.to].clone());
+        if now >= *due && pool.workers[transfer.from] == self.identity {
+            self.start_handover(pool.ids[transfer.shard as usize], pool.workers[transfer.to].clone());
         }
     }
 
-    /// Starts a handover if another worker should have a part, and returns whether it did. Parts count as equal, so there
-    /// is nothing to wait for.
+    /// Starts a handover if another worker should have a part, and returns whether it did. Parts count as equal, so
+    /// there is nothing to wait for.
     fn rebalance_parts(&mut self, pool: &Pool) -> bool {
         let transfer = pool.assignment.next_transfer().filter(|transfer| pool.workers[transfer.from] == self.identity);
         if let Some(transfer) = transfer {
-            self.give(pool.ids[transfer.shard as usize], pool.workers[transfer.to].clone());
+            self.start_handover(pool.ids[transfer.shard as usize], pool.workers[transfer.to].clone());
         }
-        self.leaving.is_some()
+        self.handover.is_some()
     }
 
     /// How long a free lease is reserved for its intended holder before any worker may take it. A split happens under
     /// load, when workers are slow to react.
-    pub(super) fn grace(&self, id: LeaseId) -> Duration {
+    pub(super) fn grace_period(&self, id: LeaseId) -> Duration {
         if id.part.is_some() { self.poll_interval() * 5 / 2 } else { self.poll_interval() * 3 / 2 }
     }
 
@@ -105,12 +105,13 @@ impl<R: Records> LeaseManager<R> {
     async fn acquire(&mut self, ids: Vec<LeaseId>) {
         let this = &*self;
         let assign = |id: LeaseId| async move {
-            let (snapshot, to) = (&this.snapshot, this.identity.clone());
-            let before = snapshot.records.get(&id).cloned();
-            let vacant = before.as_ref().is_none_or(|before| before.holder != to);
+            let (snapshot, holder) = (&this.snapshot, this.identity.clone());
+            let previous = snapshot.records.get(&id).cloned();
+            let vacant = previous.as_ref().is_none_or(|previous| previous.holder != holder);
             let (layout, keys) = (snapshot.layout(id.shard), snapshot.keys(id.shard));
-            let to = Move { id, layout, shards: this.shards, before, to, keys, vacant };
-            (id, layout, with_timeout(this.interval(), this.records.assign(&to)).await)
+            let update =
+                RecordUpdate { id, layout, shards: this.shards, previous, holder, keys, holder_expired: vacant };
+            (id, layout, with_timeout(this.interval(), this.records.assign(&update)).await)
         };
         for (id, layout, assigned) in join_all(ids.into_iter().map(assign)).await {
             match assigned {

@@ -7,9 +7,9 @@ use tokio::time::Instant;
 use super::{LeaseManager, with_timeout};
 use crate::error::Error;
 use crate::leases::id::LeaseId;
-use crate::leases::record::{GroupSnapshot, Heartbeat, Records};
+use crate::leases::record::{GroupSnapshot, Heartbeat, RecordStore};
 
-impl<R: Records> LeaseManager<R> {
+impl<R: RecordStore> LeaseManager<R> {
     /// Renews the worker's Lease if that is due.
     pub(super) async fn try_renew(&mut self) {
         if let Err(error) = self.renew().await {
@@ -18,15 +18,15 @@ impl<R: Records> LeaseManager<R> {
     }
 
     async fn renew(&mut self) -> Result<(), Error> {
-        let sent = Instant::now();
-        if self.heartbeat_revision > 0 && sent.duration_since(self.renewed) < self.interval() {
+        let sent_at = Instant::now();
+        if self.heartbeat_revision > 0 && sent_at.duration_since(self.renewed_at) < self.interval() {
             return Ok(());
         }
         let keys = self.shared.keys.borrow().clone();
-        self.unconfirmed_since.get_or_insert(sent);
+        self.unconfirmed_since.get_or_insert(sent_at);
         self.heartbeat_revision =
             with_timeout(self.interval(), self.records.renew(&self.identity, self.heartbeat_revision, &keys)).await?;
-        (self.renewed, self.unconfirmed_since) = (sent, None);
+        (self.renewed_at, self.unconfirmed_since) = (sent_at, None);
         if !self.snapshot.workers.contains_key(&self.identity) {
             let mut snapshot = GroupSnapshot::clone(&self.snapshot);
             let (revision, duration, controller_set) =
@@ -41,7 +41,7 @@ impl<R: Records> LeaseManager<R> {
 
     /// Whether no renewal has succeeded for too long.
     pub(super) fn is_paused(&self) -> bool {
-        self.renewed.elapsed() > self.renew_deadline()
+        self.renewed_at.elapsed() > self.renew_deadline()
     }
 
     /// Deletes the Leases of expired workers.

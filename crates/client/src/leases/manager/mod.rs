@@ -1,7 +1,7 @@
 //! The protocol of fenced shard leases: it renews the worker's Lease, acquires free shards and hands over others.
 //!
-//! Each round reads all records ([`observe`]), changes the [`layouts`] of own shards, [`acquire`]s free leases or starts a
-//! [`handover`], and renews the [`heartbeat`].
+//! Each round reads all records ([`observe`]), changes the [`layouts`] of held shards, [`acquire`]s free leases or
+//! starts a [`handover`], and renews the [`heartbeat`].
 
 mod acquire;
 mod handover;
@@ -24,8 +24,8 @@ use super::expiry::ExpiryTracker;
 use super::holdings::Term;
 use super::id::LeaseId;
 use super::protocol::{Protocol, Shared, Trigger};
-use super::record::{GroupSnapshot, Records};
-use super::settings::{Names, Settings};
+use super::record::{GroupSnapshot, RecordStore};
+use super::settings::{RecordNames, Settings};
 use crate::error::Error;
 
 pub(super) struct LeaseManager<R> {
@@ -49,10 +49,10 @@ pub(super) struct LeaseManager<R> {
     /// The leases under which work was aborted, with their epochs. Writes of that work may still be in flight, and the
     /// store accepts them until the record changes, so it is rewritten before work resumes.
     aborted: BTreeMap<LeaseId, i64>,
-    /// The records have not been read since a restart, so work may have been aborted in every shard that they assign to this
-    /// worker.
+    /// The records have not been read since a restart, so work may have been aborted in every shard that they assign to
+    /// this worker.
     restarted: bool,
-    leaving: Option<Handover>,
+    handover: Option<Handover>,
     /// When to start rebalancing, if the shards are uneven.
     rebalance_at: Option<Instant>,
     /// The number of keys from which a shard may be split; 0 if none may.
@@ -64,7 +64,7 @@ pub(super) struct LeaseManager<R> {
     /// The revision of the worker's own Lease, or 0 if it is missing or unknown.
     heartbeat_revision: i64,
     /// When the last successful renewal was sent.
-    renewed: Instant,
+    renewed_at: Instant,
     /// When the first renewal with an unknown outcome was sent.
     unconfirmed_since: Option<Instant>,
     /// When the records were last read.
@@ -78,7 +78,7 @@ pub(super) struct LeaseManager<R> {
 }
 
 #[async_trait::async_trait]
-impl<R: Records> Protocol for LeaseManager<R> {
+impl<R: RecordStore> Protocol for LeaseManager<R> {
     async fn step(&mut self, trigger: Trigger) {
         if trigger == Trigger::Shutdown {
             return self.release().await;
@@ -86,7 +86,7 @@ impl<R: Records> Protocol for LeaseManager<R> {
         // The process may have been frozen, so its view may be stale.
         self.publish();
         if trigger == Trigger::Drained {
-            self.hand_over().await;
+            self.finish_handover().await;
         }
         let shutdown = self.shared.shutdown.clone();
         shutdown.run_until_cancelled(self.round()).await;
@@ -97,7 +97,7 @@ impl<R: Records> Protocol for LeaseManager<R> {
     }
 }
 
-impl<R: Records> LeaseManager<R> {
+impl<R: RecordStore> LeaseManager<R> {
     pub(super) fn new(records: R, settings: &Settings, identity: Arc<str>, shared: Shared) -> Self {
         Self {
             records,
@@ -107,19 +107,19 @@ impl<R: Records> LeaseManager<R> {
             controller_set: settings.controller_set.clone(),
             older_incompatible: None,
             duration: settings.duration,
-            single: matches!(settings.names, Names::Single(_)),
+            single: matches!(settings.names, RecordNames::Single(_)),
             shards: settings.shards,
             shard_count_failed: false,
             terms: BTreeMap::new(),
             aborted: BTreeMap::new(),
             restarted: false,
-            leaving: None,
+            handover: None,
             rebalance_at: None,
             split_threshold: settings.split_threshold,
             merge_at: BTreeMap::new(),
             read_again: false,
             heartbeat_revision: 0,
-            renewed: Instant::now(),
+            renewed_at: Instant::now(),
             unconfirmed_since: None,
             last_read: Instant::now(),
             snapshot: Arc::default(),
@@ -129,12 +129,12 @@ impl<R: Records> LeaseManager<R> {
         }
     }
 
-    /// Continues after a manager with the same identity that panicked. The time of its last renewal is unknown, so this one
-    /// is paused until it has renewed.
+    /// Continues after a manager with the same identity that panicked. The time of its last renewal is unknown, so this
+    /// one is paused until it has renewed.
     pub(super) fn restarted(self) -> Self {
-        let renewed = self.renewed.checked_sub(self.duration).unwrap_or(self.renewed);
+        let renewed_at = self.renewed_at.checked_sub(self.duration).unwrap_or(self.renewed_at);
         let shards = self.shared.state.borrow().shards();
-        Self { restarted: true, renewed, shards, ..self }
+        Self { restarted: true, renewed_at, shards, ..self }
     }
 
     /// The renewal interval, which is also the timeout of a call.
@@ -178,11 +178,11 @@ impl<R: Records> LeaseManager<R> {
             return now;
         }
         // A worker with all leases need not watch for expiries.
-        let everything = self.terms.len() == self.snapshot.lease_ids(self.shards).count();
-        let pause = if everything { self.interval() } else { self.poll_interval() };
-        let usual = (self.last_read + pause).max(now + pause / 4);
-        let overdue = self.free.iter().map(|(id, since)| *since + self.grace(*id)).filter(|at| *at > now).min();
-        [self.expiry_tracker.next_expiry(now), overdue].into_iter().flatten().fold(usual, Instant::min)
+        let holds_all = self.terms.len() == self.snapshot.lease_ids(self.shards).count();
+        let interval = if holds_all { self.interval() } else { self.poll_interval() };
+        let next_poll = (self.last_read + interval).max(now + interval / 4);
+        let overdue = self.free.iter().map(|(id, since)| *since + self.grace_period(*id)).filter(|at| *at > now).min();
+        [self.expiry_tracker.next_expiry(now), overdue].into_iter().flatten().fold(next_poll, Instant::min)
     }
 
     /// Publishes the held leases to this process. There are none while it is paused.
@@ -191,7 +191,7 @@ impl<R: Records> LeaseManager<R> {
             tracing::warn!(group = self.group, "failed to renew lease; pausing reconciliation");
             self.abort_all();
         }
-        if self.shared.state.borrow().is(self.shards, &self.terms) {
+        if self.shared.state.borrow().matches(self.shards, &self.terms) {
             return;
         }
         let parts = self.terms.keys().filter(|id| id.part.is_some()).count();
@@ -210,20 +210,20 @@ impl<R: Records> LeaseManager<R> {
     fn abort_all(&mut self) {
         let terms = std::mem::take(&mut self.terms).into_iter();
         self.aborted.extend(terms.map(|(id, term)| (id, term.epoch())));
-        self.leaving = None;
+        self.handover = None;
     }
 
-    fn count_move(&self, how: &'static str) {
-        metrics::counter!("trireme_claims_moves_total", "claims" => self.group.clone(), "how" => how).increment(1);
+    fn count_move(&self, kind: &'static str) {
+        metrics::counter!("trireme_claims_moves_total", "claims" => self.group.clone(), "how" => kind).increment(1);
     }
 }
 
 /// Runs a call with a timeout.
-async fn with_timeout<T>(limit: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-    let (sent_at, limit) = (Instant::now(), limit.max(Duration::from_millis(500)));
-    match tokio::time::timeout(limit, call).await {
+async fn with_timeout<T>(timeout: Duration, call: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
+    let (sent_at, timeout) = (Instant::now(), timeout.max(Duration::from_millis(500)));
+    match tokio::time::timeout(timeout, call).await {
         // A response that arrived while the process was frozen is stale.
-        Ok(response) if sent_at.elapsed() <= limit * 2 => response,
+        Ok(response) if sent_at.elapsed() <= timeout * 2 => response,
         _ => Err(Error::disconnected("request timed out")),
     }
 }

@@ -10,32 +10,32 @@ use crate::error::Error;
 use crate::leases::holdings::Term;
 use crate::leases::id::LeaseId;
 use crate::leases::overview::Observation;
-use crate::leases::record::{GroupSnapshot, Layout, Records};
+use crate::leases::record::{GroupSnapshot, Layout, RecordStore};
 
-impl<R: Records> LeaseManager<R> {
+impl<R: RecordStore> LeaseManager<R> {
     /// Reads all records and adopts them as the current state.
     pub(super) async fn read_records(&mut self) -> Result<(), Error> {
         let mut snapshot = self.list().await?;
-        let own = snapshot.workers.get(&self.identity).map_or(0, |heartbeat| heartbeat.revision);
-        if own > self.heartbeat_revision
-            && let Some(sent) = self.unconfirmed_since.take()
+        let revision = snapshot.workers.get(&self.identity).map_or(0, |heartbeat| heartbeat.revision);
+        if revision > self.heartbeat_revision
+            && let Some(sent_at) = self.unconfirmed_since.take()
         {
             // The renewal succeeded, although its response was lost.
-            self.renewed = sent;
+            self.renewed_at = sent_at;
         }
         // 0 means that another worker has expired this one.
-        self.heartbeat_revision = own;
+        self.heartbeat_revision = revision;
         self.adopt_shard_count(if self.single { 1 } else { snapshot.shards.unwrap_or(self.shards) });
         snapshot.records.retain(|id, _| id.shard < self.shards);
-        snapshot.void_obsolete_parts();
+        snapshot.clear_obsolete_parts();
         self.end_lost_terms(&snapshot);
         self.begin_new_terms(&snapshot);
-        let stays =
-            |leaving: &Handover| self.terms.contains_key(&leaving.id) && snapshot.workers.contains_key(&leaving.to);
-        if let Some(leaving) = self.leaving.take_if(|leaving| !stays(leaving)) {
-            // The handover is off. Its queued keys were dropped and its writes may be unseen, so work restarts as after
-            // a pause.
-            self.abort(leaving.id);
+        let is_valid =
+            |handover: &Handover| self.terms.contains_key(&handover.id) && snapshot.workers.contains_key(&handover.to);
+        if let Some(handover) = self.handover.take_if(|handover| !is_valid(handover)) {
+            // The handover is cancelled. Its queued keys were dropped and its writes may be unseen, so work restarts as
+            // after a pause.
+            self.abort(handover.id);
         }
         self.publish_overview(snapshot);
         Ok(())
@@ -57,7 +57,7 @@ impl<R: Records> LeaseManager<R> {
             }
             self.shard_count_failed = failure.is_some();
         }
-        self.expiry_tracker.read(&snapshot.workers, sent_at, Instant::now());
+        self.expiry_tracker.observe(&snapshot.workers, sent_at, Instant::now());
         Ok(snapshot)
     }
 
@@ -66,8 +66,8 @@ impl<R: Records> LeaseManager<R> {
             return;
         }
         if !self.terms.is_empty() {
-            let (group, before) = (&self.group, self.shards);
-            tracing::warn!(group, before, shards, "the number of shards changed; restarting reconciliation");
+            let (group, previous) = (&self.group, self.shards);
+            tracing::warn!(group, previous, shards, "the number of shards changed; restarting reconciliation");
         }
         // The shards cover different keys now, so every record is rewritten.
         self.abort_all();
@@ -86,11 +86,11 @@ impl<R: Records> LeaseManager<R> {
 
     fn begin_new_terms(&mut self, snapshot: &GroupSnapshot) {
         let identity = self.identity.clone();
-        let own = snapshot.records.iter().filter(|(_, record)| record.holder == identity);
+        let assigned = snapshot.records.iter().filter(|(_, record)| record.holder == identity);
         if std::mem::take(&mut self.restarted) {
-            self.aborted.extend(own.clone().map(|(id, record)| (*id, record.epoch)));
+            self.aborted.extend(assigned.clone().map(|(id, record)| (*id, record.epoch)));
         }
-        for (id, record) in own {
+        for (id, record) in assigned {
             if !self.terms.contains_key(id) && self.aborted.get(id) != Some(&record.epoch) {
                 self.begin_term(*id, record.epoch, record.layout);
             }

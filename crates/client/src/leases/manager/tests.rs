@@ -4,14 +4,14 @@ use super::acquire::Pool;
 use super::*;
 use crate::leases::ShardLease;
 use crate::leases::balance::{Assignment, Shard};
-use crate::leases::record::{Heartbeat, Keys, Layout, Move};
+use crate::leases::record::{Heartbeat, KeyCounts, Layout, RecordUpdate};
 
 const DURATION: Duration = Duration::from_secs(10);
 
 /// Records with one worker, whose shard writes fail.
 struct FailingRecords;
 
-impl Records for FailingRecords {
+impl RecordStore for FailingRecords {
     async fn list(&self) -> Result<GroupSnapshot, Error> {
         let workers = BTreeMap::from([("w_1".into(), Heartbeat { revision: 1, ..Heartbeat::default() })]);
         Ok(GroupSnapshot { shards: Some(2), workers, ..GroupSnapshot::default() })
@@ -21,7 +21,7 @@ impl Records for FailingRecords {
         Ok(())
     }
 
-    async fn renew(&self, _: &Arc<str>, _: i64, _: &Arc<Keys>) -> Result<i64, Error> {
+    async fn renew(&self, _: &Arc<str>, _: i64, _: &Arc<KeyCounts>) -> Result<i64, Error> {
         Ok(1)
     }
 
@@ -29,7 +29,7 @@ impl Records for FailingRecords {
         Ok(())
     }
 
-    async fn assign(&self, _: &Move) -> Result<i64, Error> {
+    async fn assign(&self, _: &RecordUpdate) -> Result<i64, Error> {
         Err(Error::disconnected("it cannot be written"))
     }
 
@@ -63,17 +63,17 @@ async fn rebalances_only_if_the_imbalance_persists() {
     let (_lease, shared) = ShardLease::new(&settings, identity.clone(), 8, &CancellationToken::new());
     let mut manager = LeaseManager::new(FailingRecords, &settings, identity.clone(), shared);
     (0..4).for_each(|shard| manager.begin_term(LeaseId::of_shard(shard), 1, Layout::Whole));
-    // Each worker has four shards, and the first one's have `own` keys.
-    let pool = |own: u64| {
-        let shard = |at: usize| Shard { holder: Some(at / 4), keys: if at < 4 { own } else { 10 } };
+    // Each worker has four shards. Each of the first worker's has `first_keys` keys.
+    let pool = |first_keys: u64| {
+        let shard = |at: usize| Shard { holder: Some(at / 4), keys: if at < 4 { first_keys } else { 10 } };
         let assignment = Assignment { workers: vec![true; 2], shards: (0..8).map(shard).collect() };
         Pool { ids: (0..8).map(LeaseId::of_shard).collect(), workers: vec![identity.clone(), "w_2".into()], assignment }
     };
-    for (keys, pause) in [(20, DURATION), (10, DURATION), (20, DURATION * 2)] {
+    for (keys, delay) in [(20, DURATION), (10, DURATION), (20, DURATION * 2)] {
         manager.rebalance(&pool(keys));
-        assert!(manager.leaving.is_none(), "the other may have counted earlier");
-        tokio::time::advance(pause).await;
+        assert!(manager.handover.is_none(), "the other worker's counts may be stale");
+        tokio::time::advance(delay).await;
     }
     manager.rebalance(&pool(20));
-    assert!(manager.leaving.is_some());
+    assert!(manager.handover.is_some());
 }

@@ -1,10 +1,11 @@
-//! A deterministic simulation of failing workers, which runs the production code on an in-memory store and tokio's paused
-//! clock. Workers start, shut down, crash, and freeze beyond their leases; messages are lost, delayed and duplicated;
-//! shards grow and shrink, so that they are split and merged; controllers write keys under their leases. One seed determines everything.
+//! A deterministic simulation of failing workers, which runs the production code on an in-memory store and tokio's
+//! paused clock. Workers start, shut down, crash, and freeze beyond their leases; messages are lost, delayed and
+//! duplicated; shards grow and shrink, so that they are split and merged; controllers write keys under their leases.
+//! One seed determines everything.
 //!
-//! It checks that a key's epoch never decreases and always matches the one lease that covers it, that no lease is unowned
-//! for longer than the lease duration plus two seconds while a worker is healthy, and that shards and parts end up evenly
-//! assigned.
+//! It checks that a key's epoch never decreases and always matches the one lease that covers it, that no lease is
+//! unowned for longer than the lease duration plus two seconds while a worker is healthy, and that shards and parts end
+//! up evenly assigned.
 //!
 //! A failure prints its seed. To run one seed, or many (10,000 take a few minutes):
 //!
@@ -24,7 +25,7 @@ use parking_lot::Mutex;
 use world::Outcome;
 
 /// The default number of seeds.
-const SEEDS: u64 = 1_000;
+const DEFAULT_SEEDS: u64 = 1_000;
 
 fn from_env(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
@@ -39,33 +40,39 @@ fn simulate(seed: u64, fenced: bool) -> Outcome {
 fn invariants_hold_for_every_seed() {
     let seeds = match from_env("TRIREME_SEED") {
         Some(seed) => seed..seed + 1,
-        None => 0..from_env("TRIREME_SEEDS").unwrap_or(SEEDS),
+        None => 0..from_env("TRIREME_SEEDS").unwrap_or(DEFAULT_SEEDS),
     };
-    let (next, all) = (AtomicU64::new(seeds.start), Mutex::new(Outcome::default()));
+    let (next, total) = (AtomicU64::new(seeds.start), Mutex::new(Outcome::default()));
     std::thread::scope(|scope| {
         for _ in 0..std::thread::available_parallelism().map_or(1, usize::from) {
             scope.spawn(|| {
-                while all.lock().violation.is_none() {
+                while total.lock().violation.is_none() {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
                     if seed >= seeds.end {
                         return;
                     }
                     let outcome = simulate(seed, true);
-                    let mut all = all.lock();
-                    (all.written, all.rejected) = (all.written + outcome.written, all.rejected + outcome.rejected);
-                    all.written_in_parts += outcome.written_in_parts;
-                    all.merges += outcome.merges;
-                    all.violation =
-                        all.violation.take().or(outcome.violation.map(|violation| format!("seed {seed}: {violation}")));
+                    let mut total = total.lock();
+                    (total.written, total.rejected) =
+                        (total.written + outcome.written, total.rejected + outcome.rejected);
+                    total.written_in_parts += outcome.written_in_parts;
+                    total.merges += outcome.merges;
+                    total.violation = total
+                        .violation
+                        .take()
+                        .or(outcome.violation.map(|violation| format!("seed {seed}: {violation}")));
                 }
             });
         }
     });
-    let all = all.into_inner();
-    assert_eq!(all.violation, None, "TRIREME_SEED runs one seed alone");
+    let total = total.into_inner();
+    assert_eq!(total.violation, None, "set TRIREME_SEED to rerun a single seed");
     // Otherwise the simulation tested nothing.
-    assert!(all.written > 0, "{all:?}");
-    assert!(seeds.end - seeds.start < 100 || all.rejected.min(all.written_in_parts).min(all.merges) > 0, "{all:?}");
+    assert!(total.written > 0, "{total:?}");
+    assert!(
+        seeds.end - seeds.start < 100 || total.rejected.min(total.written_in_parts).min(total.merges) > 0,
+        "{total:?}"
+    );
 }
 
 #[test]

@@ -11,9 +11,9 @@ use trireme_machinery::gvk::GroupResource;
 use trireme_machinery::status::Status;
 
 use crate::error::Error;
-use crate::leases::Hold;
+use crate::leases::LeaseGuard;
 use crate::leases::id::LeaseId;
-use crate::leases::record::{GroupSnapshot, Heartbeat, Keys, Layout, Move, Record, Records};
+use crate::leases::record::{GroupSnapshot, Heartbeat, KeyCounts, Layout, Record, RecordStore, RecordUpdate};
 
 /// The store.
 #[derive(Debug)]
@@ -37,11 +37,11 @@ pub(super) struct Store {
 #[derive(Debug, Clone)]
 enum Request {
     SetShardCount(u32),
-    Renew { worker: Arc<str>, before: i64, keys: Arc<Keys> },
+    Renew { worker: Arc<str>, revision: i64, keys: Arc<KeyCounts> },
     DeleteWorker { worker: Arc<str>, revision: i64 },
-    Assign(Move),
+    Assign(RecordUpdate),
     Delete { id: LeaseId, epoch: i64 },
-    Write { key: usize, id: LeaseId, epoch: i64, work: u64 },
+    Write { key: usize, id: LeaseId, epoch: i64, operation: u64 },
 }
 
 fn conflict() -> Error {
@@ -76,8 +76,8 @@ impl Store {
         match request {
             Request::SetShardCount(shards) if self.snapshot.shards.is_none() => self.snapshot.shards = Some(*shards),
             Request::SetShardCount(_) => return Err(conflict()),
-            Request::Renew { worker, before, keys } => {
-                if self.snapshot.workers.get(worker).map_or(0, |heartbeat| heartbeat.revision) != *before {
+            Request::Renew { worker, revision, keys } => {
+                if self.snapshot.workers.get(worker).map_or(0, |heartbeat| heartbeat.revision) != *revision {
                     return Err(conflict());
                 }
                 self.snapshot
@@ -91,17 +91,21 @@ impl Store {
                 }
                 self.snapshot.workers.remove(worker);
             }
-            Request::Assign(to) => {
-                let vacant =
-                    to.before.as_ref().is_none_or(|before| !self.snapshot.workers.contains_key(&before.holder));
-                if self.epoch(to.id) != to.before.as_ref().map_or(0, |before| before.epoch) || to.vacant && !vacant {
+            Request::Assign(update) => {
+                let is_vacant = update
+                    .previous
+                    .as_ref()
+                    .is_none_or(|previous| !self.snapshot.workers.contains_key(&previous.holder));
+                if self.epoch(update.id) != update.previous.as_ref().map_or(0, |previous| previous.epoch)
+                    || update.holder_expired && !is_vacant
+                {
                     return Err(conflict());
                 }
-                let (holder, layout) = (to.to.clone(), to.layout);
-                let record = Record { holder, epoch: next, layout, since: None, keys: to.keys, moves: 0 };
-                let before = self.snapshot.records.insert(to.id, record);
+                let (holder, layout) = (update.holder.clone(), update.layout);
+                let record = Record { holder, epoch: next, layout, since: None, keys: update.keys, transitions: 0 };
+                let previous = self.snapshot.records.insert(update.id, record);
                 self.merges +=
-                    usize::from(layout == Layout::Whole && before.is_some_and(|before| before.layout != layout));
+                    usize::from(layout == Layout::Whole && previous.is_some_and(|previous| previous.layout != layout));
             }
             Request::Delete { id, epoch } => {
                 if self.epoch(*id) != *epoch {
@@ -109,23 +113,24 @@ impl Store {
                 }
                 self.snapshot.records.remove(id);
             }
-            Request::Write { key, id, epoch, work } => {
-                let lease = self.epoch(*id);
-                if self.fenced && lease != *epoch {
+            Request::Write { key, id, epoch, operation } => {
+                let current_epoch = self.epoch(*id);
+                if self.fenced && current_epoch != *epoch {
                     self.rejected += 1;
                     return Err(conflict());
                 }
-                let (last, after) = self.keys.insert(*key, (*epoch, *work)).unwrap_or_default();
-                let wrong = if lease != *epoch || last > *epoch {
-                    Some(format!("after {last}, while lease {id} is at {lease}"))
+                let (last_epoch, last_operation) = self.keys.insert(*key, (*epoch, *operation)).unwrap_or_default();
+                let detail = if current_epoch != *epoch || last_epoch > *epoch {
+                    Some(format!("after {last_epoch}, while lease {id} is at {current_epoch}"))
                 } else if id.part.is_some() == (self.snapshot.layout(id.shard) == Layout::Whole) {
                     Some(format!("under lease {id}, while its shard is {:?}", self.snapshot.layout(id.shard)))
                 } else {
                     // An aborted write may still be in flight.
-                    (last == *epoch && after > *work).then(|| format!("by work {work} after {after}"))
+                    (last_epoch == *epoch && last_operation > *operation)
+                        .then(|| format!("by work {operation} after {last_operation}"))
                 };
-                if let Some(wrong) = wrong {
-                    self.violation.get_or_insert(format!("key {key} is written in epoch {epoch} {wrong}"));
+                if let Some(detail) = detail {
+                    self.violation.get_or_insert(format!("key {key} is written in epoch {epoch} {detail}"));
                 }
                 self.written += 1;
                 self.written_in_parts += usize::from(id.part.is_some());
@@ -140,7 +145,7 @@ impl Store {
 #[derive(Debug, Clone)]
 pub(super) struct Connection {
     pub(super) store: Arc<Mutex<Store>>,
-    pub(super) random: Arc<Mutex<StdRng>>,
+    pub(super) rng: Arc<Mutex<StdRng>>,
     pub(super) faulty: Arc<Mutex<bool>>,
 }
 
@@ -149,13 +154,13 @@ impl Connection {
     pub(super) const MAX_FAULTY_DELAY: Duration = Duration::from_millis(1500);
 
     fn delay(&self, max_delay: Duration) -> Duration {
-        max_delay.mul_f64(self.random.lock().random_range(0.0..1.0))
+        max_delay.mul_f64(self.rng.lock().random_range(0.0..1.0))
     }
 
     async fn transmit<T>(&self, apply: impl FnOnce(&mut Store) -> T) -> Result<T, Error> {
         if !*self.faulty.lock() {
-            let (delay, late) = (self.delay(Duration::from_millis(30)), self.random.lock().random_bool(0.5));
-            if late {
+            let (delay, delay_response) = (self.delay(Duration::from_millis(30)), self.rng.lock().random_bool(0.5));
+            if delay_response {
                 let response = apply(&mut self.store.lock());
                 tokio::time::sleep(delay).await;
                 return Ok(response);
@@ -164,7 +169,7 @@ impl Connection {
             return Ok(apply(&mut self.store.lock()));
         }
         tokio::time::sleep(self.delay(Self::MAX_FAULTY_DELAY)).await;
-        let roll = self.random.lock().random_range(0..10);
+        let roll = self.rng.lock().random_range(0..10);
         if roll < 3 {
             return Err(Error::disconnected("the request got lost"));
         }
@@ -174,11 +179,12 @@ impl Connection {
     }
 
     async fn request(&self, request: Request) -> Result<i64, Error> {
-        if *self.faulty.lock() && self.random.lock().random_bool(0.2) {
+        if *self.faulty.lock() && self.rng.lock().random_bool(0.2) {
             // A duplicate arrives later, whatever has happened to its sender.
-            let (late, store, request) = (self.delay(Self::MAX_FAULTY_DELAY * 10), self.store.clone(), request.clone());
+            let (delay, store, request) =
+                (self.delay(Self::MAX_FAULTY_DELAY * 10), self.store.clone(), request.clone());
             tokio::spawn(async move {
-                tokio::time::sleep(late).await;
+                tokio::time::sleep(delay).await;
                 let _ = store.lock().apply(&request);
             });
         }
@@ -186,15 +192,15 @@ impl Connection {
     }
 
     /// A controller's write of a key. Once sent, it arrives even if the caller has stopped waiting.
-    pub(super) async fn write(&self, key: usize, hold: &Hold, work: u64) -> Result<(), Error> {
-        let request = Request::Write { key, id: hold.id, epoch: hold.epoch(), work };
+    pub(super) async fn write(&self, key: usize, guard: &LeaseGuard, operation: u64) -> Result<(), Error> {
+        let request = Request::Write { key, id: guard.id, epoch: guard.epoch(), operation };
         let connection = self.clone();
         let sent = tokio::spawn(async move { connection.transmit(|store| store.apply(&request)).await? });
         sent.await.map_err(Error::disconnected)?.map(drop)
     }
 }
 
-impl Records for Connection {
+impl RecordStore for Connection {
     async fn list(&self) -> Result<GroupSnapshot, Error> {
         self.transmit(|store| store.snapshot.clone()).await
     }
@@ -203,16 +209,16 @@ impl Records for Connection {
         self.request(Request::SetShardCount(shards)).await.map(drop)
     }
 
-    async fn renew(&self, worker: &Arc<str>, before: i64, keys: &Arc<Keys>) -> Result<i64, Error> {
-        self.request(Request::Renew { worker: worker.clone(), before, keys: keys.clone() }).await
+    async fn renew(&self, worker: &Arc<str>, revision: i64, keys: &Arc<KeyCounts>) -> Result<i64, Error> {
+        self.request(Request::Renew { worker: worker.clone(), revision, keys: keys.clone() }).await
     }
 
     async fn delete_worker(&self, worker: &Arc<str>, revision: i64) -> Result<(), Error> {
         self.request(Request::DeleteWorker { worker: worker.clone(), revision }).await.map(drop)
     }
 
-    async fn assign(&self, to: &Move) -> Result<i64, Error> {
-        self.request(Request::Assign(to.clone())).await
+    async fn assign(&self, update: &RecordUpdate) -> Result<i64, Error> {
+        self.request(Request::Assign(update.clone())).await
     }
 
     async fn delete(&self, id: LeaseId, epoch: i64) -> Result<(), Error> {

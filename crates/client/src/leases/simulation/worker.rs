@@ -38,7 +38,7 @@ impl FreezeSwitch {
         }
     }
 
-    pub(super) fn is_on(&self) -> bool {
+    pub(super) fn is_frozen(&self) -> bool {
         self.0.lock().0
     }
 }
@@ -81,7 +81,7 @@ impl Worker {
         let shutdown = CancellationToken::new();
         let (lease, shared) = ShardLease::new(&settings, identity.clone(), shards, &shutdown);
         let manager = LeaseManager::new(connection.clone(), &settings, identity, shared);
-        let work = shutdown.clone().run_until_cancelled_owned(work(lease.clone(), connection.clone()));
+        let work = shutdown.clone().run_until_cancelled_owned(run_controllers(lease.clone(), connection.clone()));
         let freeze = FreezeSwitch::default();
         let process = Freezable { process: Box::pin(join(run(manager), work)), freeze: freeze.clone() };
         let process = tokio::spawn(async move {
@@ -91,7 +91,7 @@ impl Worker {
     }
 
     pub(super) fn is_healthy(&self) -> bool {
-        !self.freeze.is_on()
+        !self.freeze.is_frozen()
             && !*self.connection.faulty.lock()
             && !self.shutdown.is_cancelled()
             && !self.process.is_finished()
@@ -111,27 +111,27 @@ async fn run(mut protocol: impl Protocol) {
 }
 
 /// Simulates controllers, which write keys in the held shards.
-async fn work(lease: ShardLease, connection: Connection) {
-    for work in 1.. {
-        let (pause, key, work_millis) = {
-            let mut random = connection.random.lock();
+async fn run_controllers(lease: ShardLease, connection: Connection) {
+    for operation in 1.. {
+        let (delay_millis, key, work_millis) = {
+            let mut rng = connection.rng.lock();
             // Some operations outlast a handover's timeout.
-            let work_millis = if random.random_bool(0.1) { 4000 } else { 20 };
-            (random.random_range(100..1500), random.random_range(0..KEYS), random.random_range(0..work_millis))
+            let work_millis = if rng.random_bool(0.1) { 4000 } else { 20 };
+            (rng.random_range(100..1500), rng.random_range(0..KEYS), rng.random_range(0..work_millis))
         };
-        sleep(Duration::from_millis(pause)).await;
-        let Some(hold) = lease.enter_key(&ObjectKey::new(format!("team-{}", key % NAMESPACES), format!("web-{key}")))
+        sleep(Duration::from_millis(delay_millis)).await;
+        let Some(guard) = lease.enter_key(&ObjectKey::new(format!("team-{}", key % NAMESPACES), format!("web-{key}")))
         else {
             continue;
         };
         let write = async {
             sleep(Duration::from_millis(work_millis)).await;
-            connection.write(key, &hold, work).await
+            connection.write(key, &guard, operation).await
         };
         let written = tokio::select! {
             biased;
             written = write => written,
-            () = hold.lost() => continue,
+            () = guard.lost() => continue,
         };
         if written.is_err() {
             lease.report_fenced_write();

@@ -18,8 +18,8 @@ use crate::leases::record::Layout;
 /// How long a shard may be unowned beyond the lease duration.
 const SLACK: Duration = Duration::from_secs(2);
 /// How often ownership is sampled.
-const SAMPLE: Duration = Duration::from_millis(250);
-const WORKERS: usize = 5;
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_WORKERS: usize = 5;
 
 /// The result of a simulation.
 #[derive(Debug, Default)]
@@ -31,23 +31,23 @@ pub(super) struct Outcome {
     pub(super) merges: usize,
 }
 
-/// A shard as it was seen last.
+/// The last observed state of a shard.
 #[derive(Debug)]
 struct ShardObservation {
     epoch: i64,
     /// The revision of its holder's Lease.
     heartbeat: i64,
-    last: Instant,
+    last_owned: Instant,
 }
 
 struct World {
     store: Arc<Mutex<Store>>,
-    random: Arc<Mutex<StdRng>>,
+    rng: Arc<Mutex<StdRng>>,
     shards: u32,
     workers: Vec<Worker>,
     started: usize,
     /// The shard that has enough keys to be split.
-    large: Option<u32>,
+    large_shard: Option<u32>,
     /// When each lease last had a live holder.
     ownership: BTreeMap<LeaseId, ShardObservation>,
     violation: Option<String>,
@@ -68,22 +68,22 @@ macro_rules! log_event {
 /// Runs a simulation: a period of faults, and then one without, in which everything must converge.
 pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome {
     let store = Arc::new(Mutex::new(Store::new(fenced)));
-    let mut random = StdRng::seed_from_u64(seed);
-    let shards = random.random_range(1..=8);
-    let random = Arc::new(Mutex::new(random));
+    let mut rng = StdRng::seed_from_u64(seed);
+    let shards = rng.random_range(1..=8);
+    let rng = Arc::new(Mutex::new(rng));
     let mut world = World {
         store,
-        random,
+        rng,
         shards,
         workers: Vec::new(),
         started: 0,
-        large: None,
+        large_shard: None,
         ownership: BTreeMap::new(),
         violation: None,
         started_at: Instant::now(),
         verbose,
     };
-    world.start();
+    world.start_worker();
     let faults = world.random_in(2..12);
     // The leases of parts make a run several times as long.
     let resizes = seed.is_multiple_of(16);
@@ -92,27 +92,27 @@ pub(super) async fn simulate(seed: u64, fenced: bool, verbose: bool) -> Outcome 
             world.resize();
         }
         world.inject_fault();
-        let pause = world.random_in(100..12_000);
-        world.watch(Duration::from_millis(pause)).await;
+        let delay_millis = world.random_in(100..12_000);
+        world.run_for(Duration::from_millis(delay_millis)).await;
     }
     world.clear_faults();
     // A frozen worker must expire first, and then the shards move one by one.
-    world.watch(DURATION * 2 + SLACK + SAMPLE * shards * 4).await;
+    world.run_for(DURATION * 2 + SLACK + SAMPLE_INTERVAL * shards * 4).await;
     if resizes {
         // A merge may be due, and starts again if its shard moves.
-        world.watch(DURATION * 4).await;
+        world.run_for(DURATION * 4).await;
     }
-    world.settled();
-    world.end().await
+    world.check_converged();
+    world.finish().await
 }
 
 impl World {
-    fn random_in(&self, of: std::ops::Range<u64>) -> u64 {
-        self.random.lock().random_range(of)
+    fn random_in(&self, range: std::ops::Range<u64>) -> u64 {
+        self.rng.lock().random_range(range)
     }
 
-    fn start(&mut self) {
-        let connection = Connection { store: self.store.clone(), random: self.random.clone(), faulty: Arc::default() };
+    fn start_worker(&mut self) {
+        let connection = Connection { store: self.store.clone(), rng: self.rng.clone(), faulty: Arc::default() };
         self.started += 1;
         self.workers.push(Worker::start(self.started, self.shards, connection));
         log_event!(self, "w_{} starts", self.started);
@@ -120,22 +120,22 @@ impl World {
 
     /// Makes a random shard large, or the large one small.
     fn resize(&mut self) {
-        self.large = self.large.is_none().then(|| self.random_in(0..u64::from(self.shards)) as u32);
-        log_event!(self, "the large shard is {:?}", self.large);
+        self.large_shard = self.large_shard.is_none().then(|| self.random_in(0..u64::from(self.shards)) as u32);
+        log_event!(self, "the large shard is {:?}", self.large_shard);
     }
 
     /// Injects a random fault.
     fn inject_fault(&mut self) {
-        let what = self.random_in(0..10);
-        if self.workers.is_empty() || what < 3 && self.workers.len() < WORKERS {
-            return self.start();
+        let roll = self.random_in(0..10);
+        if self.workers.is_empty() || roll < 3 && self.workers.len() < MAX_WORKERS {
+            return self.start_worker();
         }
-        let which = self.random_in(0..self.workers.len() as u64) as usize;
-        let worker = &self.workers[which];
-        let is = ["freezes or thaws", "loses or regains a reliable connection", "shuts down", "crashes"];
-        log_event!(self, "{} {}", worker.lease.identity(), is[[0, 0, 0, 0, 0, 1, 1, 2, 3, 3][what as usize]]);
-        match what {
-            0..=4 => worker.freeze.set(!worker.freeze.is_on()),
+        let index = self.random_in(0..self.workers.len() as u64) as usize;
+        let worker = &self.workers[index];
+        let descriptions = ["freezes or thaws", "loses or regains a reliable connection", "shuts down", "crashes"];
+        log_event!(self, "{} {}", worker.lease.identity(), descriptions[[0, 0, 0, 0, 0, 1, 1, 2, 3, 3][roll as usize]]);
+        match roll {
+            0..=4 => worker.freeze.set(!worker.freeze.is_frozen()),
             5 | 6 => {
                 let mut faulty = worker.connection.faulty.lock();
                 *faulty = !*faulty;
@@ -147,7 +147,7 @@ impl World {
             }
             _ => {
                 worker.process.abort();
-                self.workers.remove(which);
+                self.workers.remove(index);
             }
         }
     }
@@ -159,17 +159,17 @@ impl World {
             *worker.connection.faulty.lock() = false;
         }
         if !self.workers.iter().any(Worker::is_healthy) {
-            self.start();
+            self.start_worker();
         }
     }
 
     /// Advances time while checking the invariants.
-    async fn watch(&mut self, time: Duration) {
-        let until = Instant::now() + time;
-        while Instant::now() < until && self.violation.is_none() {
-            let size = |shard| (shard, if self.large == Some(shard) { SPLIT_THRESHOLD } else { 0 });
+    async fn run_for(&mut self, duration: Duration) {
+        let deadline = Instant::now() + duration;
+        while Instant::now() < deadline && self.violation.is_none() {
+            let size = |shard| (shard, if self.large_shard == Some(shard) { SPLIT_THRESHOLD } else { 0 });
             self.workers.iter().for_each(|worker| worker.lease.set_sizes((0..self.shards).map(size).collect()));
-            sleep(SAMPLE).await;
+            sleep(SAMPLE_INTERVAL).await;
             self.check_ownership();
         }
     }
@@ -183,8 +183,9 @@ impl World {
             worker.healthy_since =
                 if *worker.connection.faulty.lock() { now + Connection::MAX_FAULTY_DELAY * 2 } else { now };
         }
-        let limit = DURATION + SLACK + SAMPLE;
-        let has_healthy_worker = self.workers.iter().any(|worker| now.duration_since(worker.healthy_since) > limit);
+        let max_unowned = DURATION + SLACK + SAMPLE_INTERVAL;
+        let has_healthy_worker =
+            self.workers.iter().any(|worker| now.duration_since(worker.healthy_since) > max_unowned);
         let store = self.store.lock();
         let ids: Vec<LeaseId> = store.snapshot.lease_ids(self.shards).collect();
         self.ownership.retain(|id, _| id.part.is_none() || store.snapshot.layout(id.shard).is_split());
@@ -193,36 +194,38 @@ impl World {
                 store.snapshot.records.get(&shard).map_or((0, ""), |lease| (lease.epoch, &lease.holder));
             let heartbeat = store.snapshot.workers.get(holder).map_or(0, |heartbeat| heartbeat.revision);
             let ownership =
-                self.ownership.entry(shard).or_insert(ShardObservation { epoch: 0, heartbeat: 0, last: now });
+                self.ownership.entry(shard).or_insert(ShardObservation { epoch: 0, heartbeat: 0, last_owned: now });
             if ownership.epoch != epoch {
                 log_event!(self, "shard {shard} is {holder}'s in epoch {epoch}");
             }
-            let holds = |worker: &Worker| !worker.freeze.is_on() && worker.lease.holdings().is_current(shard, epoch);
+            let holds =
+                |worker: &Worker| !worker.freeze.is_frozen() && worker.lease.holdings().is_current(shard, epoch);
             // A failed worker's renewals may arrive late, and the others cannot tell.
             let renewed = heartbeat > ownership.heartbeat
                 && !self.workers.iter().any(|w| w.lease.identity() == holder && w.is_healthy());
             if ownership.epoch != epoch || renewed || self.workers.iter().any(holds) {
-                ownership.last = now;
-            } else if has_healthy_worker && now.duration_since(ownership.last) > limit {
-                self.violation = Some(format!("shard {shard} is unowned for {:?}", now.duration_since(ownership.last)));
+                ownership.last_owned = now;
+            } else if has_healthy_worker && now.duration_since(ownership.last_owned) > max_unowned {
+                self.violation =
+                    Some(format!("shard {shard} is unowned for {:?}", now.duration_since(ownership.last_owned)));
             }
             (ownership.epoch, ownership.heartbeat) = (epoch, heartbeat);
         }
     }
 
     /// Checks that all shards are held, and evenly.
-    fn settled(&mut self) {
+    fn check_converged(&mut self) {
         if self.violation.is_some() {
             return;
         }
         let counts: Vec<usize> = self.workers.iter().map(|worker| worker.lease.holdings().iter().count()).collect();
-        let (most, least) = (counts.iter().max().unwrap_or(&0), counts.iter().min().unwrap_or(&0));
-        if counts.iter().sum::<usize>() != self.shards as usize || most - least > 1 {
+        let (max, min) = (counts.iter().max().unwrap_or(&0), counts.iter().min().unwrap_or(&0));
+        if counts.iter().sum::<usize>() != self.shards as usize || max - min > 1 {
             self.violation = Some(format!("{} shards are unevenly assigned at the end: {counts:?}", self.shards));
         }
         // A split shard is whole again once it is small, and leaves no records behind.
         let snapshot = &self.store.lock().snapshot;
-        let split = self.large.filter(|_| self.workers.len() > 1);
+        let split = self.large_shard.filter(|_| self.workers.len() > 1);
         for shard in 0..self.shards {
             let (layout, records) = (snapshot.layout(shard), snapshot.parts(shard).count());
             let held = |worker: &Worker| {
@@ -235,9 +238,8 @@ impl World {
             };
             let parts: Vec<usize> = self.workers.iter().map(held).collect();
             let is_settled = if split == Some(shard) {
-                let least = PARTS as usize / parts.len();
-                parts.iter().sum::<usize>() == PARTS as usize
-                    && parts.iter().all(|held| (least..=least + 1).contains(held))
+                let min = PARTS as usize / parts.len();
+                parts.iter().sum::<usize>() == PARTS as usize && parts.iter().all(|held| (min..=min + 1).contains(held))
             } else {
                 (layout, records) == (Layout::Whole, 0)
             };
@@ -247,7 +249,7 @@ impl World {
         }
     }
 
-    async fn end(mut self) -> Outcome {
+    async fn finish(mut self) -> Outcome {
         for worker in self.workers.drain(..) {
             worker.process.abort();
         }

@@ -21,14 +21,14 @@ pub(crate) fn bind(props: &Props, json: &Json) -> Value {
         ("array", Json::Array(items)) => {
             let items =
                 items.iter().map(|item| props.item().map_or_else(|| from_json(item), |props| bind(props, item)));
-            Value::List(List::of_kind(items.collect(), kind(props)))
+            Value::List(List::of_kind(items.collect(), list_kind(props)))
         }
         ("object", Json::Object(fields)) => {
-            let known = |name: &str| props.properties.get(name).and_then(|props| Some((escape(name)?, props)));
+            let property = |name: &str| props.properties.get(name).and_then(|props| Some((escape(name)?, props)));
             // A null field is absent, but a null map entry is not.
             let fields =
                 fields.iter().filter(|(name, value)| !(value.is_null() && props.properties.contains_key(*name)));
-            let fields = fields.map(|(name, value)| match (known(name), props.additional()) {
+            let fields = fields.map(|(name, value)| match (property(name), props.additional()) {
                 (Some((name, props)), _) => (name, bind(props, value)),
                 (None, Some(props)) => (name.clone(), bind(props, value)),
                 // Object metadata and preserved unknown fields are visible only to comparisons.
@@ -39,14 +39,14 @@ pub(crate) fn bind(props: &Props, json: &Json) -> Value {
             Value::Map(Map::new(fields))
         }
         ("string", Json::String(text)) => {
-            formatted(&props.format, text).unwrap_or_else(|| Value::string(text.as_str()))
+            parse_formatted(&props.format, text).unwrap_or_else(|| Value::string(text.as_str()))
         }
         ("number", Json::Number(number)) => Value::Double(number.as_f64().unwrap_or(f64::NAN)),
         (_, json) => from_json(json),
     }
 }
 
-fn kind(props: &Props) -> ListKind {
+fn list_kind(props: &Props) -> ListKind {
     match props.list_type.as_deref() {
         Some("set") => ListKind::Set,
         Some("map") => ListKind::Map(props.list_map_keys.iter().filter_map(|key| Some(escape(key)?.into())).collect()),
@@ -55,10 +55,10 @@ fn kind(props: &Props) -> ListKind {
 }
 
 /// Parses a string of this format as a time or as bytes.
-fn formatted(format: &str, text: &str) -> Option<Value> {
+fn parse_formatted(format: &str, text: &str) -> Option<Value> {
     match format {
         "byte" => STANDARD.decode(text).ok().map(|bytes| Value::Bytes(bytes.into())),
-        "duration" => formats::duration(text).map(Value::Duration),
+        "duration" => formats::parse_duration(text).map(Value::Duration),
         "date" => time::parse(&format!("{text}T00:00:00Z")).ok().map(Value::Timestamp),
         "date-time" => time::parse(text).ok().map(Value::Timestamp),
         _ => None,

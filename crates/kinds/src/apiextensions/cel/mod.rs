@@ -7,6 +7,6 @@ mod declare;
 mod rule;
 mod validator;
 
-pub(crate) use declare::Declared;
-pub(crate) use rule::Compiled;
+pub(crate) use declare::DeclType;
+pub(crate) use rule::CompiledRule;
 pub(crate) use validator::Rules;

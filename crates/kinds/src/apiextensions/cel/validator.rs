@@ -1,8 +1,8 @@
 //! Evaluates `x-kubernetes-validations`
 //! ([rules](https://kubernetes.io/docs/tasks/extend-kubernetes/custom-resources/custom-resource-definitions/#validation-rules)).
 //!
-//! All rules of a request share one cost budget. A violation in a value that an update leaves unchanged is only a warning,
-//! unless the rule refers to the old value.
+//! All rules of a request share one cost budget. A violation in a value that an update leaves unchanged is only a
+//! warning, unless the rule refers to the old value.
 
 use std::collections::BTreeMap;
 
@@ -12,40 +12,40 @@ use trireme_machinery::field::{self, ErrorList, ErrorType};
 use trireme_machinery::path::Path;
 
 use super::bind::bind;
-use super::{Compiled, Declared};
+use super::{CompiledRule, DeclType};
 use crate::apiextensions::{Props, Rule, ratcheting};
 
 /// The maximum length of a message expression's result, in bytes.
-const MAX_MESSAGE: usize = 5 * 1024;
+const MAX_MESSAGE_BYTES: usize = 5 * 1024;
 /// Reported when other errors prevent the rules from running.
-const UNCHECKED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to \
+const RULES_SKIPPED: &str = "some validation rules were not checked because the object was invalid; correct the existing errors to \
                          complete validation";
 
 /// The rules of a value and of its children.
 #[derive(Debug, Default)]
 pub(crate) struct Rules {
-    own: Vec<Ready>,
+    programs: Vec<RuleProgram>,
     /// The rules of a list's elements or a map's values.
-    each: Option<Box<Rules>>,
+    element: Option<Box<Rules>>,
     fields: BTreeMap<String, Rules>,
 }
 
 /// A successfully compiled rule.
 #[derive(Debug)]
-struct Ready {
+struct RuleProgram {
     program: Result<Program, String>,
     message: Option<Program>,
-    uses_old: bool,
+    uses_old_self: bool,
 }
 
 /// A value's old counterpart, if the two can be correlated.
 #[derive(Debug, Clone, Copy)]
-struct Before<'a> {
+struct Correlated<'a> {
     value: Option<&'a Value>,
     /// Whether the value, or its nearest ancestor that has an old value, is unchanged.
-    same: bool,
+    unchanged: bool,
     /// Whether ratcheting applies.
-    ratchets: bool,
+    ratcheting: bool,
 }
 
 impl Rules {
@@ -67,7 +67,13 @@ impl Rules {
         let mut checker = Checker::new(std::mem::replace(meter, Meter::new(0)), interrupt, false);
         for value in [Some(default), None] {
             if checker.errors.is_empty() {
-                _ = checker.value(&rules, props, default, Before { value, same: false, ratchets: false }, at);
+                _ = checker.value(
+                    &rules,
+                    props,
+                    default,
+                    Correlated { value, unchanged: false, ratcheting: false },
+                    at,
+                );
             }
         }
         *meter = checker.meter;
@@ -75,31 +81,33 @@ impl Rules {
     }
 
     fn compile(props: &Props, is_resource: bool) -> Option<Self> {
-        if props.all().iter().all(|props| props.rules.is_empty()) {
+        if props.subschemas().iter().all(|props| props.rules.is_empty()) {
             return None;
         }
-        Self::of(props, Declared::new(props, is_resource, "selfType").as_ref())
+        Self::from_decl(props, DeclType::new(props, is_resource, "selfType").as_ref())
     }
 
-    fn of(props: &Props, declared: Option<&Declared>) -> Option<Self> {
-        let ready = |rule: &Rule| {
-            let compiled = Compiled::new(declared?, rule)?;
-            let uses_old = compiled.uses_old();
+    fn from_decl(props: &Props, decl: Option<&DeclType>) -> Option<Self> {
+        let compile_rule = |rule: &Rule| {
+            let compiled = CompiledRule::new(decl?, rule)?;
+            let uses_old_self = compiled.uses_old_self();
             let message = compiled.message.and_then(Result::ok).map(|message| message.program());
-            Some(Ready { program: compiled.rule.map(|rule| rule.program()), message, uses_old })
+            Some(RuleProgram { program: compiled.rule.map(|rule| rule.program()), message, uses_old_self })
         };
-        let own: Vec<Ready> = props.rules.iter().filter_map(ready).collect();
-        let each =
-            props.item().or(props.additional()).and_then(|each| Self::of(each, declared.and_then(Declared::each)));
+        let programs: Vec<RuleProgram> = props.rules.iter().filter_map(compile_rule).collect();
+        let element = props
+            .item()
+            .or(props.additional())
+            .and_then(|element| Self::from_decl(element, decl.and_then(DeclType::element)));
         let fields = props.properties.iter().filter_map(|(name, props)| {
-            let rules = match declared.and_then(|declared| declared.field(name)) {
-                Some(declared) => Self::of(props, Some(declared)),
-                None => Self::of(props, Declared::new(props, props.embedded, "selfType").as_ref()),
+            let rules = match decl.and_then(|decl| decl.field(name)) {
+                Some(decl) => Self::from_decl(props, Some(decl)),
+                None => Self::from_decl(props, DeclType::new(props, props.embedded, "selfType").as_ref()),
             };
             Some((name.clone(), rules?))
         });
-        let rules = Self { own, each: each.map(Box::new), fields: fields.collect() };
-        let has_any = !rules.own.is_empty() || rules.each.is_some() || !rules.fields.is_empty();
+        let rules = Self { programs, element: element.map(Box::new), fields: fields.collect() };
+        let has_any = !rules.programs.is_empty() || rules.element.is_some() || !rules.fields.is_empty();
         has_any.then_some(rules)
     }
 
@@ -113,12 +121,12 @@ impl Rules {
         errors: &ErrorList,
         interrupt: Option<&Interrupt>,
     ) -> ErrorList {
-        let blocks = |error: &field::Error| {
+        let is_blocking = |error: &field::Error| {
             use ErrorType::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
             matches!(error.error_type, NotSupported | Required | TooLong | TooMany | TypeInvalid)
         };
-        if errors.iter().any(blocks) {
-            return vec![field::invalid(&Path::nil(), &Value::Null, UNCHECKED)];
+        if errors.iter().any(is_blocking) {
+            return vec![field::invalid(&Path::nil(), &Value::Null, RULES_SKIPPED)];
         }
         self.run(props, object, old, false, interrupt).errors
     }
@@ -140,19 +148,19 @@ impl Rules {
         props: &Props,
         object: &Value,
         old: Option<&Value>,
-        only_warns: bool,
+        warnings_only: bool,
         interrupt: Option<&Interrupt>,
     ) -> Checker {
-        let mut checker = Checker::new(Meter::new(limit::REQUEST), interrupt, only_warns);
-        let before = Before { value: old, same: ratcheting::is_unchanged(props, object, old), ratchets: true };
+        let mut checker = Checker::new(Meter::new(limit::REQUEST), interrupt, warnings_only);
+        let old = Correlated { value: old, unchanged: ratcheting::is_unchanged(props, object, old), ratcheting: true };
         // An error here only means that the budget or time ran out, which has already been reported.
-        _ = checker.value(self, props, object, before, &Path::nil());
+        _ = checker.value(self, props, object, old, &Path::nil());
         checker
     }
 }
 
 /// Stops all further checks.
-struct Spent;
+struct Aborted;
 
 struct Checker {
     meter: Meter,
@@ -160,35 +168,42 @@ struct Checker {
     errors: ErrorList,
     warnings: Vec<String>,
     /// Run only rules whose violation would be a warning.
-    only_warns: bool,
+    warnings_only: bool,
 }
 
 impl Checker {
-    fn new(meter: Meter, interrupt: Option<&Interrupt>, only_warns: bool) -> Self {
+    fn new(meter: Meter, interrupt: Option<&Interrupt>, warnings_only: bool) -> Self {
         let interrupt = interrupt.cloned().unwrap_or_default();
-        Self { meter, interrupt, errors: ErrorList::new(), warnings: Vec::new(), only_warns }
+        Self { meter, interrupt, errors: ErrorList::new(), warnings: Vec::new(), warnings_only }
     }
 
-    fn value(&mut self, rules: &Rules, props: &Props, value: &Value, old: Before<'_>, at: &Path) -> Result<(), Spent> {
+    fn value(
+        &mut self,
+        rules: &Rules,
+        props: &Props,
+        value: &Value,
+        old: Correlated<'_>,
+        at: &Path,
+    ) -> Result<(), Aborted> {
         if value.is_null() {
             return Ok(());
         }
-        self.own(rules, props, value, old, at)?;
+        self.check_node(rules, props, value, old, at)?;
         match value {
             Value::Array(items) => {
-                let Some((rules, item_props)) = rules.each.as_deref().zip(props.item()) else { return Ok(()) };
-                for (index, (item, was)) in ratcheting::correlate(props, items, old.value).enumerate() {
-                    let old = old.part(item_props, item, was);
+                let Some((rules, item_props)) = rules.element.as_deref().zip(props.item()) else { return Ok(()) };
+                for (index, (item, previous)) in ratcheting::correlate(props, items, old.value).enumerate() {
+                    let old = old.child(item_props, item, previous);
                     self.value(rules, item_props, item, old, &at.index(index))?;
                 }
             }
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    let was = old.value.and_then(|old| old.get(name));
+                    let previous = old.value.and_then(|old| old.get(name));
                     if let Some((rules, props)) = rules.fields.get(name).zip(props.properties.get(name)) {
-                        self.value(rules, props, value, old.part(props, value, was), &at.child(name))?;
-                    } else if let Some((rules, props)) = rules.each.as_deref().zip(props.additional()) {
-                        self.value(rules, props, value, old.part(props, value, was), &at.key(name))?;
+                        self.value(rules, props, value, old.child(props, value, previous), &at.child(name))?;
+                    } else if let Some((rules, props)) = rules.element.as_deref().zip(props.additional()) {
+                        self.value(rules, props, value, old.child(props, value, previous), &at.key(name))?;
                     }
                 }
             }
@@ -198,103 +213,110 @@ impl Checker {
     }
 
     /// Runs the rules of this value, excluding those of its children.
-    fn own(&mut self, rules: &Rules, props: &Props, value: &Value, old: Before<'_>, at: &Path) -> Result<(), Spent> {
-        if rules.own.is_empty() || (self.only_warns && !old.same) {
+    fn check_node(
+        &mut self,
+        rules: &Rules,
+        props: &Props,
+        value: &Value,
+        old: Correlated<'_>,
+        at: &Path,
+    ) -> Result<(), Aborted> {
+        if rules.programs.is_empty() || (self.warnings_only && !old.unchanged) {
             return Ok(());
         }
-        let now = bind(props, value);
-        let before = old.value.filter(|old| !old.is_null()).map(|old| bind(props, old));
-        for (rule, ready) in props.rules.iter().filter(|rule| !rule.rule.trim().is_empty()).zip(&rules.own) {
+        let new_value = bind(props, value);
+        let old_value = old.value.filter(|old| !old.is_null()).map(|old| bind(props, old));
+        for (rule, compiled) in props.rules.iter().filter(|rule| !rule.rule.trim().is_empty()).zip(&rules.programs) {
             let old_self = if rule.optional_old_self == Some(true) {
-                Some(Cel::Optional(before.clone().map(Into::into)))
+                Some(Cel::Optional(old_value.clone().map(Into::into)))
             } else {
-                before.clone()
+                old_value.clone()
             };
-            if ready.uses_old && (old_self.is_none() || self.only_warns) {
+            if compiled.uses_old_self && (old_self.is_none() || self.warnings_only) {
                 continue;
             }
-            let invalid = |why: String| field::invalid(at, &props.ty, why);
-            let program = match &ready.program {
+            let invalid = |detail: String| field::invalid(at, &props.ty, detail);
+            let program = match &compiled.program {
                 Ok(program) => program,
                 Err(error) => {
                     self.errors.push(invalid(format!("rule compile error: {error}")));
                     continue;
                 }
             };
-            let variables = [("self", now.clone()), ("oldSelf", old_self.unwrap_or(Cel::Null))];
+            let variables = [("self", new_value.clone()), ("oldSelf", old_self.unwrap_or(Cel::Null))];
             match self.run(program, &variables) {
                 Ok(Cel::Bool(true)) => continue,
                 Ok(_) => {}
-                Err(Failed::Budget) => {
-                    let why =
+                Err(EvalError::Budget) => {
+                    let detail =
                         "validation failed due to running out of cost budget, no further validation rules will be run";
-                    self.errors.push(invalid(why.to_owned()));
-                    return Err(Spent);
+                    self.errors.push(invalid(detail.to_owned()));
+                    return Err(Aborted);
                 }
-                Err(Failed::Of(error)) => {
-                    let (named, is_cost, is_over) =
-                        (name(rule), matches!(error, Error::Cost), matches!(error, Error::Interrupted));
+                Err(EvalError::Cel(error)) => {
+                    let (rule_label, is_over_cost, is_interrupted) =
+                        (rule_name(rule), matches!(error, Error::Cost), matches!(error, Error::Interrupted));
                     let error = error.to_string();
-                    self.errors.push(invalid(if is_cost {
-                        format!("'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {named}")
+                    self.errors.push(invalid(if is_over_cost {
+                        format!("'{error}': no further validation rules will be run due to call cost exceeds limit for rule: {rule_label}")
                     } else if error.starts_with("no such overload") {
-                        let why = "call arguments did not match a supported operator, function or macro signature for rule";
-                        format!("'{error}': {why}: {named}")
+                        let detail = "call arguments did not match a supported operator, function or macro signature for rule";
+                        format!("'{error}': {detail}: {rule_label}")
                     } else {
-                        format!("{error} evaluating rule: {named}")
+                        format!("{error} evaluating rule: {rule_label}")
                     }));
-                    if is_cost || is_over {
-                        return Err(Spent);
+                    if is_over_cost || is_interrupted {
+                        return Err(Aborted);
                     }
                     continue;
                 }
             }
-            let made = ready.message.as_ref().and_then(|message| self.message(message, &variables));
-            let broken = broken(rule, props, value, at, made);
-            if old.same && !ready.uses_old {
-                self.warnings.push(broken.to_string());
+            let message = compiled.message.as_ref().and_then(|message| self.message(message, &variables));
+            let error = violation_error(rule, props, value, at, message);
+            if old.unchanged && !compiled.uses_old_self {
+                self.warnings.push(error.to_string());
             } else {
-                self.errors.push(broken);
+                self.errors.push(error);
             }
         }
         Ok(())
     }
 
     /// Runs one expression, limited by the per-expression cost limit and the remaining budget.
-    fn run(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Result<Cel, Failed> {
+    fn run(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Result<Cel, EvalError> {
         let mut meter = Meter::new(limit::CALL).interrupted_by(&self.interrupt);
         let result = program.evaluate(variables, &mut meter);
         if self.meter.charge(meter.spent()).is_err() {
-            return Err(Failed::Budget);
+            return Err(EvalError::Budget);
         }
-        result.map_err(Failed::Of)
+        result.map_err(EvalError::Cel)
     }
 
     /// The result of a message expression, if it is a valid message.
     fn message(&mut self, program: &Program, variables: &[(&str, Cel); 2]) -> Option<String> {
         let Ok(Cel::String(text)) = self.run(program, variables) else { return None };
         let text = text.trim();
-        let is_good = !text.is_empty() && text.len() <= MAX_MESSAGE && !text.contains('\n');
-        is_good.then(|| text.to_owned())
+        let is_valid = !text.is_empty() && text.len() <= MAX_MESSAGE_BYTES && !text.contains('\n');
+        is_valid.then(|| text.to_owned())
     }
 }
 
 /// Why an evaluation failed.
-enum Failed {
+enum EvalError {
     /// The shared cost budget is exhausted.
     Budget,
-    Of(Error),
+    Cel(Error),
 }
 
 /// A rule's name in messages.
-fn name(rule: &Rule) -> &str {
+fn rule_name(rule: &Rule) -> &str {
     if rule.message.is_empty() { rule.rule.trim() } else { rule.message.trim() }
 }
 
 /// The error for a violated rule.
-fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<String>) -> field::Error {
+fn violation_error(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<String>) -> field::Error {
     let detail = message.unwrap_or_else(|| match rule.message.trim() {
-        "" => format!("failed rule: {}", name(rule)),
+        "" => format!("failed rule: {}", rule_name(rule)),
         message => message.to_owned(),
     });
     let at = match props.find(&rule.field_path, true) {
@@ -311,10 +333,14 @@ fn broken(rule: &Rule, props: &Props, value: &Value, at: &Path, message: Option<
     if matches!(props.ty.as_str(), "object" | "array") { error.without_value() } else { error }
 }
 
-impl<'a> Before<'a> {
-    /// Descends to a field or element, given its value `now` and what it `was`.
-    fn part(self, props: &Props, now: &Value, was: Option<&'a Value>) -> Self {
-        Self { value: was, same: self.same || (self.ratchets && ratcheting::is_unchanged(props, now, was)), ..self }
+impl<'a> Correlated<'a> {
+    /// Descends to a field or element, given its `new` and `previous` values.
+    fn child(self, props: &Props, new: &Value, previous: Option<&'a Value>) -> Self {
+        Self {
+            value: previous,
+            unchanged: self.unchanged || (self.ratcheting && ratcheting::is_unchanged(props, new, previous)),
+            ..self
+        }
     }
 }
 
@@ -343,22 +369,25 @@ mod tests {
     }
 
     #[test]
-    fn broken_rules_are_told() {
+    fn reports_violated_rules() {
         let spec = json!({"minReplicas": 0, "replicas": 20, "maxReplicas": 10});
-        let below = "self.replicas <= self.maxReplicas";
+        let within_max = "self.replicas <= self.maxReplicas";
         for (rule, expected) in [
             (json!({"rule": "self.minReplicas <= self.replicas"}), None),
-            (json!({"rule": below}), Some("spec: Invalid value: failed rule: self.replicas <= self.maxReplicas")),
-            (json!({"rule": below, "message": "too many"}), Some("spec: Invalid value: too many")),
+            (json!({"rule": within_max}), Some("spec: Invalid value: failed rule: self.replicas <= self.maxReplicas")),
+            (json!({"rule": within_max, "message": "too many"}), Some("spec: Invalid value: too many")),
             (
-                json!({"rule": below, "messageExpression": "'at most %d'.format([self.maxReplicas])"}),
+                json!({"rule": within_max, "messageExpression": "'at most %d'.format([self.maxReplicas])"}),
                 Some("spec: Invalid value: at most 10"),
             ),
             (
-                json!({"rule": below, "message": "no", "reason": "FieldValueForbidden", "fieldPath": ".replicas"}),
+                json!({"rule": within_max, "message": "no", "reason": "FieldValueForbidden", "fieldPath": ".replicas"}),
                 Some("spec.replicas: Forbidden: no"),
             ),
-            (json!({"rule": below, "message": "no", "reason": "FieldValueDuplicate"}), Some("spec: Duplicate value")),
+            (
+                json!({"rule": within_max, "message": "no", "reason": "FieldValueDuplicate"}),
+                Some("spec: Duplicate value"),
+            ),
             (
                 json!({"rule": "self.replicas / self.minReplicas > 1"}),
                 Some(
@@ -379,10 +408,10 @@ mod tests {
         let expected = vec!["spec: Invalid value: failed rule: self.replicas <= self.maxReplicas".to_owned()];
         assert_eq!(check(&rules, &many, Some(&few)), (expected.clone(), Vec::new()));
         assert_eq!(check(&rules, &many, Some(&many)), (Vec::new(), expected));
-        let grows = cron_tab(json!([{"rule": "self.replicas > oldSelf.replicas", "message": "grows"}]));
-        assert_eq!(check(&grows, &many, None).0, Vec::<String>::new());
-        assert_eq!(check(&grows, &many, Some(&few)).0, Vec::<String>::new());
-        assert_eq!(check(&grows, &many, Some(&many)).0, ["spec: Invalid value: grows"]);
+        let must_grow = cron_tab(json!([{"rule": "self.replicas > oldSelf.replicas", "message": "grows"}]));
+        assert_eq!(check(&must_grow, &many, None).0, Vec::<String>::new());
+        assert_eq!(check(&must_grow, &many, Some(&few)).0, Vec::<String>::new());
+        assert_eq!(check(&must_grow, &many, Some(&many)).0, ["spec: Invalid value: grows"]);
         let optional =
             json!([{"rule": "oldSelf.hasValue() || self.replicas < 3", "optionalOldSelf": true, "message": "small"}]);
         assert_eq!(check(&cron_tab(optional.clone()), &many, None).0, ["spec: Invalid value: small"]);
@@ -391,7 +420,7 @@ mod tests {
 
     /// List elements are correlated by their keys. Values are typed by their schema, whatever their names.
     #[test]
-    fn rules_see_values_by_their_schema() {
+    fn values_are_bound_by_their_schema() {
         let fields = json!({"name": {"type": "string"}, "max-age": {"type": "string", "format": "duration"}});
         let rules = json!([
             {"rule": "self.max__dash__age < duration('1h')", "message": "too old"},
@@ -399,12 +428,12 @@ mod tests {
         ]);
         let item =
             json!({"type": "object", "properties": fields, "required": ["name"], "x-kubernetes-validations": rules});
-        let keyed = json!({"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"], "type": "array", "items": item});
-        let list = json!({"type": "object", "properties": {"all": keyed}});
-        let now = json!({"all": [{"name": "b", "max-age": "2h"}, {"name": "a", "max-age": "5m"}]});
+        let map_list = json!({"x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["name"], "type": "array", "items": item});
+        let list = json!({"type": "object", "properties": {"all": map_list}});
+        let new = json!({"all": [{"name": "b", "max-age": "2h"}, {"name": "a", "max-age": "5m"}]});
         let old = json!({"all": [{"name": "a", "max-age": "10m"}, {"name": "b", "max-age": "1m"}]});
         assert_eq!(
-            check(&list, &now, Some(&old)).0,
+            check(&list, &new, Some(&old)).0,
             ["spec.all[0]: Invalid value: too old", "spec.all[1]: Invalid value: younger"]
         );
         let set = json!({"type": "object", "x-kubernetes-validations": [{"rule": "self.a == ['y', 'x']", "message": "differ"}],
@@ -417,8 +446,8 @@ mod tests {
     fn an_interrupt_stops_the_rules() {
         let spec = cron_tab(json!([{"rule": "self.replicas > 0"}, {"rule": "self.replicas > 1"}]));
         let props: Props = serde_json::from_value(json!({"type": "object", "properties": {"spec": spec}})).unwrap();
-        let (object, over) = (json!({"spec": {"replicas": 3}}), Interrupt::when(|| true));
-        let errors = Rules::new(&props).unwrap().check(&props, &object, None, &ErrorList::new(), Some(&over));
+        let (object, expired) = (json!({"spec": {"replicas": 3}}), Interrupt::when(|| true));
+        let errors = Rules::new(&props).unwrap().check(&props, &object, None, &ErrorList::new(), Some(&expired));
         assert_eq!(
             errors.iter().map(ToString::to_string).collect::<Vec<_>>(),
             [

@@ -13,7 +13,7 @@ const PREFERRED: &str = "preferredDuringSchedulingIgnoredDuringExecution";
 
 pub(super) fn validate(affinity: &Node<'_>, errors: &mut ErrorList) {
     let node = affinity.get("nodeAffinity");
-    if let Some(selector) = node.given(REQUIRED) {
+    if let Some(selector) = node.get_opt(REQUIRED) {
         node_selector(&selector, true, errors);
     }
     for term in node.list(PREFERRED) {
@@ -39,29 +39,29 @@ fn weight(term: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-/// Validates a node selector. With `values`, the values must be valid label values.
-pub(crate) fn node_selector(selector: &Node<'_>, values: bool, errors: &mut ErrorList) {
-    if selector.required_as("nodeSelectorTerms", "must have at least one node selector term", errors) {
+/// Validates a node selector. With `check_values`, the values must be valid label values.
+pub(crate) fn node_selector(selector: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
+    if selector.required_with_detail("nodeSelectorTerms", "must have at least one node selector term", errors) {
         for term in selector.list("nodeSelectorTerms") {
-            node_selector_term(&term, values, errors);
+            node_selector_term(&term, check_values, errors);
         }
     }
 }
 
 /// Validates one term of a node selector.
-fn node_selector_term(term: &Node<'_>, values: bool, errors: &mut ErrorList) {
+fn node_selector_term(term: &Node<'_>, check_values: bool, errors: &mut ErrorList) {
     for requirement in term.list("matchExpressions") {
-        let given = requirement.list("values");
+        let values = requirement.list("values");
         let at = requirement.path.child("values");
         match requirement.str("operator") {
-            "In" | "NotIn" if given.is_empty() => {
+            "In" | "NotIn" if values.is_empty() => {
                 errors.push(field::required(&at, "must be specified when `operator` is 'In' or 'NotIn'"))
             }
-            "Exists" | "DoesNotExist" if !given.is_empty() => {
+            "Exists" | "DoesNotExist" if !values.is_empty() => {
                 errors
                     .push(field::forbidden(&at, "may not be specified when `operator` is 'Exists' or 'DoesNotExist'"));
             }
-            "Gt" | "Lt" if given.len() != 1 => {
+            "Gt" | "Lt" if values.len() != 1 => {
                 errors.push(field::required(&at, "must be specified single value when `operator` is 'Lt' or 'Gt'"));
             }
             "In" | "NotIn" | "Exists" | "DoesNotExist" | "Gt" | "Lt" => {}
@@ -72,16 +72,16 @@ fn node_selector_term(term: &Node<'_>, values: bool, errors: &mut ErrorList) {
             )),
         }
         label_name(requirement.str("key"), &requirement.path.child("key"), errors);
-        if values {
-            given.iter().for_each(|v| v.is_named(names::is_label_value, errors));
+        if check_values {
+            values.iter().for_each(|v| v.check_as_name(names::is_label_value, errors));
         }
     }
     for requirement in term.list("matchFields") {
-        let given = requirement.list("values");
+        let values = requirement.list("values");
         match requirement.str("operator") {
-            "In" | "NotIn" if given.len() != 1 => {
-                let why = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
-                errors.push(field::required(&requirement.path.child("values"), why));
+            "In" | "NotIn" if values.len() != 1 => {
+                let detail = "must be only one value when `operator` is 'In' or 'NotIn' for node field selector";
+                errors.push(field::required(&requirement.path.child("values"), detail));
             }
             "In" | "NotIn" => {}
             operator => errors.push(field::invalid(
@@ -91,7 +91,7 @@ fn node_selector_term(term: &Node<'_>, values: bool, errors: &mut ErrorList) {
             )),
         }
         match requirement.str("key") {
-            "metadata.name" => given.iter().for_each(|v| v.is_named(names::is_dns1123_subdomain, errors)),
+            "metadata.name" => values.iter().for_each(|v| v.check_as_name(names::is_dns1123_subdomain, errors)),
             key => errors.push(field::invalid(&requirement.path.child("key"), key, "not a valid field selector key")),
         }
     }
@@ -111,13 +111,13 @@ fn pod_term(term: &Node<'_>, errors: &mut ErrorList) {
         );
     }
     label_keys(term, errors);
-    term.required_as("topologyKey", "can not be empty", errors);
+    term.required_with_detail("topologyKey", "can not be empty", errors);
     label_name(term.str("topologyKey"), &term.path.child("topologyKey"), errors);
 }
 
-/// Keys whose values are taken from the Pod's own labels.
+/// Validates `matchLabelKeys` and `mismatchLabelKeys`, whose values are taken from the Pod's own labels.
 fn label_keys(term: &Node<'_>, errors: &mut ErrorList) {
-    let selector = term.given("labelSelector");
+    let selector = term.get_opt("labelSelector");
     for key in ["matchLabelKeys", "mismatchLabelKeys"] {
         let keys = term.list(key);
         if keys.is_empty() {
@@ -131,11 +131,11 @@ fn label_keys(term: &Node<'_>, errors: &mut ErrorList) {
     }
     let matching = term.list("matchLabelKeys");
     if let Some(selector) = selector {
-        let mut known: Vec<&str> = selector.entries("matchLabels").into_iter().map(|(k, _)| k).collect();
+        let mut selector_keys: Vec<&str> = selector.entries("matchLabels").into_iter().map(|(k, _)| k).collect();
         for expression in selector.list("matchExpressions") {
             let key = expression.str("key");
             if let Some(i) = matching.iter().rposition(|m| m.text() == key)
-                && known.contains(&key)
+                && selector_keys.contains(&key)
             {
                 errors.push(field::invalid(
                     &term.path.index(i),
@@ -143,7 +143,7 @@ fn label_keys(term: &Node<'_>, errors: &mut ErrorList) {
                     "exists in both matchLabelKeys and labelSelector",
                 ));
             }
-            known.push(key);
+            selector_keys.push(key);
         }
     }
     let mismatching = term.list("mismatchLabelKeys");
@@ -160,7 +160,7 @@ pub(super) fn topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
     let last: HashMap<String, usize> = constraints.iter().enumerate().map(|(i, c)| (identity(c), i)).collect();
     for (i, constraint) in constraints.iter().enumerate() {
         positive(constraint, "maxSkew", errors);
-        constraint.required_as("topologyKey", "can not be empty", errors);
+        constraint.required_with_detail("topologyKey", "can not be empty", errors);
         constraint.always_one_of("whenUnsatisfiable", &["DoNotSchedule", "ScheduleAnyway"], errors);
         if last.get(&identity(constraint)).is_some_and(|last| i < *last) {
             errors.push(field::duplicate(
@@ -168,12 +168,12 @@ pub(super) fn topology_spread(spec: &Node<'_>, errors: &mut ErrorList) {
                 &identity(constraint),
             ));
         }
-        if let Some(domains) = constraint.given("minDomains") {
+        if let Some(domains) = constraint.get_opt("minDomains") {
             positive(constraint, "minDomains", errors);
             let action = constraint.str("whenUnsatisfiable");
             if action != "DoNotSchedule" {
-                let why = format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}");
-                errors.push(field::invalid(&domains.path, domains.value, why));
+                let detail = format!("can only use minDomains if whenUnsatisfiable=DoNotSchedule, not {action}");
+                errors.push(field::invalid(&domains.path, domains.value, detail));
             }
         }
         for key in ["nodeAffinityPolicy", "nodeTaintsPolicy"] {
@@ -194,18 +194,18 @@ pub(crate) fn tolerations(parent: &Node<'_>, errors: &mut ErrorList) {
         }
         let at = toleration.path.child("operator");
         if key.is_empty() && operator != "Exists" {
-            let why = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
-            errors.push(field::invalid(&at, operator, why));
+            let detail = "operator must be Exists when `key` is empty, which means \"match all values and all keys\"";
+            errors.push(field::invalid(&at, operator, detail));
         }
         if toleration.has("tolerationSeconds") && effect != "NoExecute" {
-            let why = "effect must be 'NoExecute' when `tolerationSeconds` is set";
-            errors.push(field::invalid(&toleration.path.child("effect"), effect, why));
+            let detail = "effect must be 'NoExecute' when `tolerationSeconds` is set";
+            errors.push(field::invalid(&toleration.path.child("effect"), effect, detail));
         }
         match operator {
             "" | "Equal" => {
-                let wrong = names::is_label_value(value);
-                if !wrong.is_empty() {
-                    errors.push(field::invalid(&at, value, wrong.join(";")));
+                let messages = names::is_label_value(value);
+                if !messages.is_empty() {
+                    errors.push(field::invalid(&at, value, messages.join(";")));
                 }
             }
             "Exists" if !value.is_empty() => {

@@ -15,15 +15,15 @@ use crate::check::Node;
 /// The prefix of the legacy annotation for a container's AppArmor profile. The container's name follows it.
 pub(crate) const APP_ARMOR: &str = "container.apparmor.security.beta.kubernetes.io/";
 /// The same for a container's seccomp profile.
-pub(crate) const SECCOMP_OF_CONTAINER: &str = "container.seccomp.security.alpha.kubernetes.io/";
+pub(crate) const CONTAINER_SECCOMP: &str = "container.seccomp.security.alpha.kubernetes.io/";
 /// The legacy annotation for the Pod's seccomp profile.
-pub(crate) const SECCOMP_OF_POD: &str = "seccomp.security.alpha.kubernetes.io/pod";
+pub(crate) const POD_SECCOMP: &str = "seccomp.security.alpha.kubernetes.io/pod";
 const LOCALHOST: &str = "localhost/";
 
 /// Validates a Pod's annotations.
-pub(crate) fn of_pod(pod: &Value, errors: &mut ErrorList) {
-    let annotations = Node::of(pod, "metadata").get("annotations");
-    validate(annotations.value, &Node::of(pod, "spec"), &annotations.path, errors);
+pub(crate) fn validate_pod(pod: &Value, errors: &mut ErrorList) {
+    let annotations = Node::field(pod, "metadata").get("annotations");
+    validate(annotations.value, &Node::field(pod, "spec"), &annotations.path, errors);
 }
 
 /// Validates the annotations of a Pod or template.
@@ -47,7 +47,7 @@ fn profiles(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorL
     let names: HashSet<&str> = containers(spec).iter().map(|container| container.str("name")).collect();
     for (key, profile) in annotations {
         let profile = profile.as_str().unwrap_or_default();
-        if key == SECCOMP_OF_POD || key.starts_with(SECCOMP_OF_CONTAINER) {
+        if key == POD_SECCOMP || key.starts_with(CONTAINER_SECCOMP) {
             if let Some(file) = profile.strip_prefix(LOCALHOST) {
                 local_path(file, &at.child(key), errors);
             } else if !matches!(profile, "runtime/default" | "docker/default" | "unconfined") {
@@ -58,8 +58,8 @@ fn profiles(annotations: &Value, spec: &Node<'_>, at: &Path, errors: &mut ErrorL
                 errors.push(field::invalid(&at.key(key), container, "container not found"));
             }
             if !matches!(profile, "" | "runtime/default" | "unconfined") && !profile.starts_with(LOCALHOST) {
-                let why = format!("invalid AppArmor profile name: {}", go::quote(profile));
-                errors.push(field::invalid(&at.key(key), profile, why));
+                let detail = format!("invalid AppArmor profile name: {}", go::quote(profile));
+                errors.push(field::invalid(&at.key(key), profile, detail));
             }
         }
     }
@@ -70,16 +70,16 @@ pub(super) fn match_fields(annotations: &Value, spec: &Node<'_>, errors: &mut Er
     if annotations.is_null() {
         return;
     }
-    let of_pod = spec.get("securityContext");
-    errors.extend(mismatch("seccomp", &annotations[SECCOMP_OF_POD], &of_pod.get("seccompProfile")));
+    let pod_context = spec.get("securityContext");
+    errors.extend(mismatch("seccomp", &annotations[POD_SECCOMP], &pod_context.get("seccompProfile")));
     for container in containers(spec) {
         let annotation = |prefix: &str| &annotations[format!("{prefix}{}", container.str("name"))];
-        let own = container.get("securityContext");
-        errors.extend(mismatch("seccomp", annotation(SECCOMP_OF_CONTAINER), &own.get("seccompProfile")));
+        let context = container.get("securityContext");
+        errors.extend(mismatch("seccomp", annotation(CONTAINER_SECCOMP), &context.get("seccompProfile")));
         if spec.value["os"]["name"] != "windows" {
-            let mut profile = own.get("appArmorProfile");
+            let mut profile = context.get("appArmorProfile");
             if profile.value.is_null() {
-                profile.value = &of_pod.value["appArmorProfile"];
+                profile.value = &pod_context.value["appArmorProfile"];
             }
             errors.extend(mismatch("apparmor", annotation(APP_ARMOR), &profile));
         }
@@ -88,12 +88,12 @@ pub(super) fn match_fields(annotations: &Value, spec: &Node<'_>, errors: &mut Er
 
 fn mismatch(module: &str, annotation: &Value, profile: &Node<'_>) -> Option<field::Error> {
     let annotation = annotation.as_str()?;
-    let (key, what) = match (profile.str("type"), annotation.strip_prefix(LOCALHOST)) {
+    let (key, noun) = match (profile.str("type"), annotation.strip_prefix(LOCALHOST)) {
         ("Unconfined", _) if annotation != "unconfined" => ("type", "type"),
         ("RuntimeDefault", _) if !matches!(annotation, "runtime/default" | "docker/default") => ("type", "type"),
         ("Localhost", None) => ("type", "type"),
         ("Localhost", Some(file)) if profile.value["localhostProfile"] != file => ("localhostProfile", "profile"),
         _ => return None,
     };
-    Some(field::forbidden(&profile.path.child(key), format!("{module} {what} in annotation and field must match")))
+    Some(field::forbidden(&profile.path.child(key), format!("{module} {noun} in annotation and field must match")))
 }

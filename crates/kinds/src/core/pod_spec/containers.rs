@@ -5,12 +5,12 @@ use std::collections::HashSet;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::shared::Shared;
+use super::shared::PodContext;
 use super::{env, probes, resources, security, volumes};
 use crate::check::Node;
 
 /// The fields that an ephemeral container may not set.
-const NOT_EPHEMERAL: [&str; 8] = [
+const FORBIDDEN_EPHEMERAL_FIELDS: [&str; 8] = [
     "ports",
     "resources",
     "resizePolicy",
@@ -21,7 +21,7 @@ const NOT_EPHEMERAL: [&str; 8] = [
     "restartPolicy",
 ];
 
-pub(super) fn validate(spec: &Node<'_>, shared: &Shared<'_>, errors: &mut ErrorList) {
+pub(super) fn validate(spec: &Node<'_>, shared: &PodContext<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
     regular(spec, &containers, shared, errors);
     let mut names: HashSet<&str> = containers.iter().map(|c| c.str("name")).collect();
@@ -29,14 +29,14 @@ pub(super) fn validate(spec: &Node<'_>, shared: &Shared<'_>, errors: &mut ErrorL
         common(&container, shared, errors);
         init(&container, shared, &mut names, errors);
     }
-    let others = names.clone();
+    let targets = names.clone();
     for container in spec.list("ephemeralContainers") {
         common(&container, shared, errors);
-        ephemeral(&container, &others, &mut names, errors);
+        ephemeral(&container, &targets, &mut names, errors);
     }
 }
 
-fn regular(spec: &Node<'_>, containers: &[Node<'_>], shared: &Shared<'_>, errors: &mut ErrorList) {
+fn regular(spec: &Node<'_>, containers: &[Node<'_>], shared: &PodContext<'_>, errors: &mut ErrorList) {
     if containers.is_empty() {
         spec.required("containers", errors);
         return;
@@ -50,17 +50,21 @@ fn regular(spec: &Node<'_>, containers: &[Node<'_>], shared: &Shared<'_>, errors
         } else {
             seen.insert(name);
         }
-        probes::of_container(container, shared, errors);
+        probes::validate(container, shared, errors);
         restart_policy(container, errors);
     }
     host_ports(containers, errors);
 }
 
-fn init<'a>(container: &Node<'a>, shared: &Shared<'_>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
+fn init<'a>(container: &Node<'a>, shared: &PodContext<'_>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
     if container.has("restartPolicy") {
         restart_policy(container, errors);
     } else if !container.is_empty("restartPolicyRules") {
-        container.required_as("restartPolicy", "must specify restartPolicy when restart rules are used", errors);
+        container.required_with_detail(
+            "restartPolicy",
+            "must specify restartPolicy when restart rules are used",
+            errors,
+        );
     }
     let name = container.str("name");
     if names.contains(&name) {
@@ -71,7 +75,7 @@ fn init<'a>(container: &Node<'a>, shared: &Shared<'_>, names: &mut HashSet<&'a s
     host_ports(std::slice::from_ref(container), errors);
     let sidecar = container.str("restartPolicy") == "Always";
     if sidecar {
-        probes::of_container(container, shared, errors);
+        probes::validate(container, shared, errors);
     } else {
         for key in ["lifecycle", "livenessProbe", "readinessProbe", "startupProbe"] {
             container.forbidden(key, "may not be set for init containers without restartPolicy=Always", errors);
@@ -86,8 +90,8 @@ fn init<'a>(container: &Node<'a>, shared: &Shared<'_>, names: &mut HashSet<&'a s
     }
 }
 
-fn ephemeral<'a>(container: &Node<'a>, others: &HashSet<&str>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
-    only_for_pods(container, errors);
+fn ephemeral<'a>(container: &Node<'a>, targets: &HashSet<&str>, names: &mut HashSet<&'a str>, errors: &mut ErrorList) {
+    validate_pod_only(container, errors);
     let name = container.str("name");
     if names.contains(&name) {
         errors.push(field::duplicate(&container.path.child("name"), name));
@@ -95,29 +99,29 @@ fn ephemeral<'a>(container: &Node<'a>, others: &HashSet<&str>, names: &mut HashS
         names.insert(name);
     }
     let target = container.str("targetContainerName");
-    if !target.is_empty() && !others.contains(&target) {
+    if !target.is_empty() && !targets.contains(&target) {
         errors.push(field::not_found(&container.path.child("targetContainerName"), target));
     }
-    let why = "cannot be set for an Ephemeral Container";
-    for key in NOT_EPHEMERAL.into_iter().chain(["restartPolicyRules"]) {
-        let set = match key {
+    let detail = "cannot be set for an Ephemeral Container";
+    for key in FORBIDDEN_EPHEMERAL_FIELDS.into_iter().chain(["restartPolicyRules"]) {
+        let is_set = match key {
             "resources" => container.get(key).value.as_object().is_some_and(|r| !r.is_empty()),
             key => container.has(key),
         };
-        if set {
-            errors.push(field::forbidden(&container.path.child(key), why));
+        if is_set {
+            errors.push(field::forbidden(&container.path.child(key), detail));
         }
     }
     for mount in container.list("volumeMounts") {
         for key in ["subPath", "subPathExpr"] {
             if !mount.is_empty(key) {
-                errors.push(field::forbidden(&mount.path.child(key), why));
+                errors.push(field::forbidden(&mount.path.child(key), detail));
             }
         }
     }
 }
 
-fn common(container: &Node<'_>, shared: &Shared<'_>, errors: &mut ErrorList) {
+fn common(container: &Node<'_>, shared: &PodContext<'_>, errors: &mut ErrorList) {
     container.required_name("name", names::is_dns1123_label, errors);
     container.required("image", errors);
     container.required_one_of("terminationMessagePolicy", &["File", "FallbackToLogsOnError"], errors);
@@ -126,13 +130,13 @@ fn common(container: &Node<'_>, shared: &Shared<'_>, errors: &mut ErrorList) {
     volumes::mounts(container, shared.volumes, errors);
     volumes::devices(container, shared.volumes, errors);
     container.required_one_of("imagePullPolicy", &["Always", "IfNotPresent", "Never"], errors);
-    resources::of_container(&container.get("resources"), shared.claims, errors);
+    resources::validate_container(&container.get("resources"), shared.claims, errors);
     resize_policy(container, shared.restart_policy, errors);
-    security::of_container(container, shared.host_users, errors);
+    security::validate_container(container, shared.host_users, errors);
 }
 
 /// Checks that apply to the containers of Pods but not of templates.
-pub(super) fn only_for_pods(container: &Node<'_>, errors: &mut ErrorList) {
+pub(super) fn validate_pod_only(container: &Node<'_>, errors: &mut ErrorList) {
     let image = container.str("image");
     if image.trim() != image {
         container.invalid("image", "must not have leading or trailing whitespace", errors);
@@ -144,12 +148,12 @@ fn ports(container: &Node<'_>, errors: &mut ErrorList) {
     for port in container.list("ports") {
         let name = port.str("name");
         if !name.is_empty() {
-            let wrong = names::is_port_name(name);
-            if wrong.is_empty() && seen.contains(&name) {
+            let messages = names::is_port_name(name);
+            if messages.is_empty() && seen.contains(&name) {
                 errors.push(field::duplicate(&port.path.child("name"), name));
             }
             seen.insert(name);
-            errors.extend(wrong.into_iter().map(|m| field::invalid(&port.path.child("name"), name, m)));
+            errors.extend(messages.into_iter().map(|m| field::invalid(&port.path.child("name"), name, m)));
         }
         if port.required("containerPort", errors) {
             port.port_number("containerPort", errors);
@@ -186,11 +190,11 @@ fn resize_policy(container: &Node<'_>, restart_policy: &str, errors: &mut ErrorL
             errors.push(field::duplicate(&policy.path, resource));
         }
         seen.insert(resource);
-        for (given, supported) in [(resource, ["cpu", "memory"]), (restart, ["NotRequired", "RestartContainer"])] {
-            if given.is_empty() {
+        for (value, supported) in [(resource, ["cpu", "memory"]), (restart, ["NotRequired", "RestartContainer"])] {
+            if value.is_empty() {
                 errors.push(field::required(&at, ""));
-            } else if !supported.contains(&given) {
-                errors.push(field::not_supported(&at, &given, supported));
+            } else if !supported.contains(&value) {
+                errors.push(field::not_supported(&at, &value, supported));
             }
         }
         if restart_policy == "Never" && restart != "NotRequired" {
@@ -203,7 +207,11 @@ fn restart_policy(container: &Node<'_>, errors: &mut ErrorList) {
     let rules = container.list("restartPolicyRules");
     if !container.has("restartPolicy") {
         if !rules.is_empty() {
-            container.required_as("restartPolicy", "must specify restartPolicy when restart rules are used", errors);
+            container.required_with_detail(
+                "restartPolicy",
+                "must specify restartPolicy when restart rules are used",
+                errors,
+            );
         }
     } else {
         container.one_of("restartPolicy", &["Always", "Never", "OnFailure"], errors);
@@ -213,7 +221,7 @@ fn restart_policy(container: &Node<'_>, errors: &mut ErrorList) {
     }
     for rule in rules {
         rule.always_one_of("action", &["Restart", "RestartAllContainers"], errors);
-        match rule.given("exitCodes") {
+        match rule.get_opt("exitCodes") {
             Some(codes) => {
                 codes.always_one_of("operator", &["In", "NotIn"], errors);
                 let values = codes.list("values").len();

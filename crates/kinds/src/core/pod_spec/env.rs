@@ -37,17 +37,17 @@ const SOURCES: [&str; 5] = ["fieldRef", "resourceFieldRef", "configMapKeyRef", "
 pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
     for variable in container.list("env") {
         variable.required_name("name", names::is_env_var_name, errors);
-        if let Some(from) = variable.given("valueFrom") {
+        if let Some(from) = variable.get_opt("valueFrom") {
             value_from(&from, !variable.is_empty("value"), errors);
         }
     }
     for source in container.list("envFrom") {
         if !source.is_empty("prefix") {
-            source.named("prefix", names::is_env_var_name, errors);
+            source.check_name("prefix", names::is_env_var_name, errors);
         }
         let mut sources = 0;
         for key in ["configMapRef", "secretRef"] {
-            if let Some(reference) = source.given(key) {
+            if let Some(reference) = source.get_opt(key) {
                 sources += 1;
                 // Upstream validates it as a name prefix.
                 reference.required_name(
@@ -67,19 +67,19 @@ pub(super) fn validate(container: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
-    if let Some(reference) = from.given("fieldRef") {
+    if let Some(reference) = from.get_opt("fieldRef") {
         field_ref(&reference, &FIELDS, errors);
     }
-    if let Some(reference) = from.given("resourceFieldRef") {
+    if let Some(reference) = from.get_opt("resourceFieldRef") {
         resource_ref(&reference, false, errors);
     }
     for key in ["configMapKeyRef", "secretKeyRef"] {
-        if let Some(reference) = from.given(key) {
-            reference.named("name", names::is_dns1123_subdomain, errors);
+        if let Some(reference) = from.get_opt(key) {
+            reference.check_name("name", names::is_dns1123_subdomain, errors);
             reference.required_name("key", names::is_config_map_key, errors);
         }
     }
-    if let Some(reference) = from.given("fileKeyRef") {
+    if let Some(reference) = from.get_opt("fileKeyRef") {
         reference.required_name("key", names::is_env_var_name, errors);
         reference.required_name("volumeName", names::is_dns1123_label, errors);
         if reference.required("path", errors) {
@@ -88,8 +88,8 @@ fn value_from(from: &Node<'_>, has_value: bool, errors: &mut ErrorList) {
     }
     match SOURCES.iter().filter(|s| from.has(s)).count() {
         0 => {
-            let why = "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`";
-            errors.push(field::invalid(&from.path, "", why));
+            let detail = "must specify one of: `fieldRef`, `resourceFieldRef`, `configMapKeyRef`, `secretKeyRef` or `fileKeyRef`";
+            errors.push(field::invalid(&from.path, "", detail));
         }
         _ if has_value => errors.push(field::invalid(&from.path, "", "may not be specified when `value` is not empty")),
         1 => {}
@@ -107,14 +107,14 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
         path => path,
     };
     if reference.str("apiVersion") != "v1" {
-        let why = format!("error converting fieldPath: unsupported pod version: {}", reference.str("apiVersion"));
-        reference.invalid("fieldPath", why, errors);
+        let detail = format!("error converting fieldPath: unsupported pod version: {}", reference.str("apiVersion"));
+        reference.invalid("fieldPath", detail, errors);
         return;
     }
-    if let Some((name, subscript)) = subscripted(path) {
+    if let Some((name, subscript)) = split_subscript(path) {
         match name {
-            "metadata.annotations" => qualified(&subscript.to_lowercase(), &reference.path, errors),
-            "metadata.labels" => qualified(subscript, &reference.path, errors),
+            "metadata.annotations" => qualified_name(&subscript.to_lowercase(), &reference.path, errors),
+            "metadata.labels" => qualified_name(subscript, &reference.path, errors),
             _ => reference.invalid(
                 "fieldPath",
                 format!("error converting fieldPath: field label does not support subscript: {path}"),
@@ -123,10 +123,10 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
         }
         return;
     }
-    let known = FIELDS.contains(&path)
+    let is_known = FIELDS.contains(&path)
         || VOLUME_FIELDS.contains(&path)
         || matches!(path, "spec.restartPolicy" | "spec.schedulerName" | "status.phase");
-    if !known {
+    if !is_known {
         reference.invalid(
             "fieldPath",
             format!("error converting fieldPath: field label not supported: {path}"),
@@ -137,11 +137,11 @@ pub(super) fn field_ref(reference: &Node<'_>, fields: &[&str], errors: &mut Erro
     }
 }
 
-fn subscripted(path: &str) -> Option<(&str, &str)> {
+fn split_subscript(path: &str) -> Option<(&str, &str)> {
     path.strip_suffix("']")?.split_once("['")
 }
 
-fn qualified(name: &str, at: &Path, errors: &mut ErrorList) {
+fn qualified_name(name: &str, at: &Path, errors: &mut ErrorList) {
     errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(at, name, m)));
 }
 
@@ -158,27 +158,27 @@ pub(super) fn resource_ref(reference: &Node<'_>, in_volume: bool, errors: &mut E
     }
     let divisor = reference.get("divisor");
     let Some(amount) = divisor.quantity().filter(|q| !q.is_zero()).map(|q| q.to_string()) else { return };
-    let (supported, what): (&[&str], &str) = match resource {
+    let (supported, noun): (&[&str], &str) = match resource {
         "limits.cpu" | "requests.cpu" => (&["1m", "1"], "cpu"),
-        "limits.memory" | "requests.memory" => (&BYTES, "memory"),
-        "limits.ephemeral-storage" | "requests.ephemeral-storage" => (&BYTES, "local ephemeral storage"),
-        _ if huge_pages => (&BYTES, "hugepages"),
+        "limits.memory" | "requests.memory" => (&BYTE_DIVISORS, "memory"),
+        "limits.ephemeral-storage" | "requests.ephemeral-storage" => (&BYTE_DIVISORS, "local ephemeral storage"),
+        _ if huge_pages => (&BYTE_DIVISORS, "hugepages"),
         _ => return,
     };
     if !supported.contains(&amount.as_str()) {
-        let list = if what == "cpu" { "1m and 1".to_owned() } else { BYTES.join(", ") };
-        let why = format!("only divisor's values {list} are supported with the {what} resource");
-        errors.push(field::invalid(&divisor.path, resource, why));
+        let list = if noun == "cpu" { "1m and 1".to_owned() } else { BYTE_DIVISORS.join(", ") };
+        let detail = format!("only divisor's values {list} are supported with the {noun} resource");
+        errors.push(field::invalid(&divisor.path, resource, detail));
     }
 }
 
-const BYTES: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
+const BYTE_DIVISORS: [&str; 13] = ["1", "1k", "1M", "1G", "1T", "1P", "1E", "1Ki", "1Mi", "1Gi", "1Ti", "1Pi", "1Ei"];
 
 /// Files that variables are read from must be in the Pod's volumes.
 pub(super) fn file_key_volumes(spec: &Node<'_>, errors: &mut ErrorList) {
     let volumes = spec.list("volumes");
     for variable in containers(spec).iter().flat_map(|c| c.list("env")) {
-        let Some(reference) = variable.get("valueFrom").given("fileKeyRef") else { continue };
+        let Some(reference) = variable.get("valueFrom").get_opt("fileKeyRef") else { continue };
         let name = reference.str("volumeName");
         match volumes.iter().rfind(|v| v.str("name") == name) {
             None => errors.push(field::not_found(&reference.path.child("volumeName"), name)),

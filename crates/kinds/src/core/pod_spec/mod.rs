@@ -12,7 +12,7 @@ mod shared;
 mod volumes;
 
 pub(crate) use affinity::{node_selector, tolerations};
-pub(super) use annotations::{APP_ARMOR, SECCOMP_OF_CONTAINER, SECCOMP_OF_POD, of_pod as pod_annotations};
+pub(super) use annotations::{APP_ARMOR, CONTAINER_SECCOMP, POD_SECCOMP, validate_pod as pod_annotations};
 pub(crate) use resources::{
     container_resource_name, is_huge_page, is_native_resource, is_quota_resource, limit_resource_name, may_overcommit,
     overhead, quantity_value, quota_resource_name,
@@ -35,7 +35,7 @@ const MAX_SEARCH_CHARACTERS: usize = 2048;
 /// Validates a new Pod.
 pub(crate) fn new_pod(new: &Value) -> ErrorList {
     let mut errors = pod(new);
-    let spec = Node::of(new, "spec");
+    let spec = Node::field(new, "spec");
     if !spec.is_empty("ephemeralContainers") {
         errors.push(field::forbidden(&spec.path.child("ephemeralContainers"), "cannot be set on create"));
     }
@@ -52,15 +52,15 @@ pub(crate) fn new_pod(new: &Value) -> ErrorList {
 /// Validates a whole Pod, new or updated.
 pub(crate) fn pod(pod: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
-    let spec = Node::of(pod, "spec");
+    let spec = Node::field(pod, "spec");
     let name = pod["metadata"]["name"].as_str().unwrap_or_default();
-    annotations::of_pod(pod, &mut errors);
-    tokens_have_account(&spec, &mut errors);
+    annotations::validate_pod(pod, &mut errors);
+    validate_token_projections(&spec, &mut errors);
     errors.extend(validate(&spec, Some(name)));
     spec.nonnegative("terminationGracePeriodSeconds", &mut errors);
     for list in ["containers", "initContainers"] {
         for container in spec.list(list) {
-            containers::only_for_pods(&container, &mut errors);
+            containers::validate_pod_only(&container, &mut errors);
         }
     }
     errors
@@ -89,39 +89,39 @@ pub(crate) fn template(template: &Node<'_>) -> ErrorList {
 fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let e = &mut errors;
-    spec.required_one_given("terminationGracePeriodSeconds", e);
+    spec.required_non_null("terminationGracePeriodSeconds", e);
     let volumes = volumes::validate(spec, pod, e);
     let claims: Vec<&str> =
         spec.list("resourceClaims").iter().map(|c| c.str("name")).filter(|n| !n.is_empty()).collect();
     resource_claims(spec, e);
-    let shared = shared::Shared {
+    let shared = shared::PodContext {
         volumes: &volumes,
         claims: &claims,
-        grace: spec.opt_int("terminationGracePeriodSeconds"),
+        grace_period: spec.opt_int("terminationGracePeriodSeconds"),
         restart_policy: spec.str("restartPolicy"),
-        os: spec.given("os").map(|os| os.str("name")),
+        os: spec.get_opt("os").map(|os| os.str("name")),
         host_users: !spec.has("hostUsers") || spec.flag("hostUsers"),
     };
     containers::validate(spec, &shared, e);
-    resources::of_pod(spec, &claims, e);
+    resources::validate_pod(spec, &claims, e);
     host_network(spec, pod.is_some(), e);
     spec.required_one_of("restartPolicy", &["Always", "OnFailure", "Never"], e);
     spec.required_one_of("dnsPolicy", &["ClusterFirstWithHostNet", "ClusterFirst", "Default", "None"], e);
     e.extend(metadata::labels(spec.get("nodeSelector").value, &spec.path.child("nodeSelector")));
-    security::of_pod(spec, e);
+    security::validate_pod(spec, e);
     if spec.flag("shareProcessNamespace") && spec.flag("hostPID") {
         spec.invalid("shareProcessNamespace", "ShareProcessNamespace and HostPID cannot both be enabled", e);
     }
     affinity::validate(&spec.get("affinity"), e);
     dns(spec, e);
     for gate in spec.list("readinessGates") {
-        gate.named("conditionType", names::is_qualified_name, e);
+        gate.check_name("conditionType", names::is_qualified_name, e);
     }
     scheduling_gates(spec, e);
     affinity::topology_spread(spec, e);
     security::host_process(spec, e);
     host_users(spec, e);
-    host_name(spec, e);
+    hostname_override(spec, e);
     for (key, rule) in [
         ("serviceAccountName", names::is_dns1123_subdomain as fn(&str) -> Vec<String>),
         ("nodeName", names::is_dns1123_subdomain),
@@ -130,27 +130,27 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
         ("priorityClassName", names::is_dns1123_subdomain),
     ] {
         if !spec.is_empty(key) {
-            spec.named(key, rule, e);
+            spec.check_name(key, rule, e);
         }
     }
-    spec.within("activeDeadlineSeconds", 1, i64::from(i32::MAX), e);
+    spec.in_range("activeDeadlineSeconds", 1, i64::from(i32::MAX), e);
     affinity::tolerations(spec, e);
     for alias in spec.list("hostAliases") {
         e.extend(ip::address(&alias.path.child("ip"), alias.str("ip")));
         for hostname in alias.list("hostnames") {
-            hostname.is_named(names::is_dns1123_subdomain, e);
+            hostname.check_as_name(names::is_dns1123_subdomain, e);
         }
     }
     if spec.has("runtimeClassName") {
-        spec.named("runtimeClassName", names::is_dns1123_subdomain, e);
+        spec.check_name("runtimeClassName", names::is_dns1123_subdomain, e);
     }
     if spec.has("preemptionPolicy") {
         spec.required_one_of("preemptionPolicy", &["PreemptLowerPriority", "Never"], e);
     }
-    if let Some(amounts) = spec.given("overhead") {
+    if let Some(amounts) = spec.get_opt("overhead") {
         overhead(&amounts, e);
     }
-    if let Some(os) = spec.given("os") {
+    if let Some(os) = spec.get_opt("os") {
         match os.str("name") {
             "" => {
                 os.required("name", e);
@@ -160,9 +160,9 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
             other => e.push(field::not_supported(&os.path, &other, ["linux", "windows"])),
         }
     }
-    if let Some(group) = spec.given("schedulingGroup") {
+    if let Some(group) = spec.get_opt("schedulingGroup") {
         if group.has("podGroupName") {
-            group.named("podGroupName", names::is_dns1123_subdomain, e);
+            group.check_name("podGroupName", names::is_dns1123_subdomain, e);
         } else {
             group.invalid("podGroupName", "must specify one of: `podGroupName`", e);
         }
@@ -171,7 +171,7 @@ fn validate(spec: &Node<'_>, pod: Option<&str>) -> ErrorList {
     errors
 }
 
-fn tokens_have_account(spec: &Node<'_>, errors: &mut ErrorList) {
+fn validate_token_projections(spec: &Node<'_>, errors: &mut ErrorList) {
     if spec.is_empty("serviceAccountName") {
         for source in spec.list("volumes").iter().flat_map(|volume| volume.get("projected").list("sources")) {
             source.forbidden("serviceAccountToken", "must not be specified when serviceAccountName is not set", errors);
@@ -187,22 +187,22 @@ fn resource_claims(spec: &Node<'_>, errors: &mut ErrorList) {
             if seen.contains(&name) {
                 errors.push(field::duplicate(&claim.path.child("name"), name));
             } else {
-                claim.named("name", names::is_dns1123_label, errors);
+                claim.check_name("name", names::is_dns1123_label, errors);
                 seen.insert(name);
             }
         }
         let (direct, template) = (claim.has("resourceClaimName"), claim.has("resourceClaimTemplateName"));
         if direct == template {
-            let why = if direct {
+            let detail = if direct {
                 "at most one of `resourceClaimName` or `resourceClaimTemplateName` may be specified"
             } else {
                 "must specify one of: `resourceClaimName`, `resourceClaimTemplateName`"
             };
-            errors.push(field::invalid(&claim.path, claim.value, why));
+            errors.push(field::invalid(&claim.path, claim.value, detail));
         }
         for key in ["resourceClaimName", "resourceClaimTemplateName"] {
             if claim.has(key) {
-                claim.named(key, names::is_dns1123_subdomain, errors);
+                claim.check_name(key, names::is_dns1123_subdomain, errors);
             }
         }
     }
@@ -214,10 +214,10 @@ fn host_network(spec: &Node<'_>, is_pod: bool, errors: &mut ErrorList) {
     }
     for container in spec.list("containers") {
         for port in container.list("ports") {
-            let (host, own) = (port.int("hostPort"), port.int("containerPort"));
-            if (is_pod || host != 0) && host != own {
-                let why = "must match `containerPort` when `hostNetwork` is true";
-                errors.push(field::invalid(&port.path.child("hostPort"), &host, why));
+            let (host, container_port) = (port.int("hostPort"), port.int("containerPort"));
+            if (is_pod || host != 0) && host != container_port {
+                let detail = "must match `containerPort` when `hostNetwork` is true";
+                errors.push(field::invalid(&port.path.child("hostPort"), &host, detail));
             }
         }
     }
@@ -231,7 +231,7 @@ fn dns(spec: &Node<'_>, errors: &mut ErrorList) {
             return;
         }
         if config.is_empty("nameservers") {
-            config.required_as(
+            config.required_with_detail(
                 "nameservers",
                 "must provide at least one DNS nameserver when `dnsPolicy` is None",
                 errors,
@@ -252,9 +252,9 @@ fn dns(spec: &Node<'_>, errors: &mut ErrorList) {
     }
     let characters = searches.iter().map(|s| s.text().len() + 1).sum::<usize>().saturating_sub(1);
     if characters > MAX_SEARCH_CHARACTERS {
-        let why =
+        let detail =
             format!("must not have more than {MAX_SEARCH_CHARACTERS} characters (including spaces) in the search list");
-        config.invalid("searches", why, errors);
+        config.invalid("searches", detail, errors);
     }
     for search in searches.iter().filter(|s| s.text() != ".") {
         let text = search.text().strip_suffix('.').unwrap_or(search.text());
@@ -287,9 +287,9 @@ fn host_users(spec: &Node<'_>, errors: &mut ErrorList) {
     if !spec.has("hostUsers") || spec.flag("hostUsers") {
         return;
     }
-    for (key, said) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
+    for (key, error_key) in [("hostNetwork", "hostNetwork"), ("hostPID", "HostPID"), ("hostIPC", "HostIPC")] {
         if spec.flag(key) {
-            errors.push(field::forbidden(&spec.path.child(said), "when `hostUsers` is false"));
+            errors.push(field::forbidden(&spec.path.child(error_key), "when `hostUsers` is false"));
         }
     }
     for container in shared::containers(spec) {
@@ -299,8 +299,8 @@ fn host_users(spec: &Node<'_>, errors: &mut ErrorList) {
     }
 }
 
-fn host_name(spec: &Node<'_>, errors: &mut ErrorList) {
-    let Some(name) = spec.given("hostnameOverride") else { return };
+fn hostname_override(spec: &Node<'_>, errors: &mut ErrorList) {
+    let Some(name) = spec.get_opt("hostnameOverride") else { return };
     for key in ["setHostnameAsFQDN", "hostNetwork"] {
         if spec.flag(key) {
             errors.push(field::forbidden(&name.path, format!("may not be specified when {key} is true")));
@@ -309,5 +309,5 @@ fn host_name(spec: &Node<'_>, errors: &mut ErrorList) {
     if name.text().len() > 64 {
         errors.push(field::too_long(&name.path, 64));
     }
-    name.is_named(names::is_dns1123_subdomain, errors);
+    name.check_as_name(names::is_dns1123_subdomain, errors);
 }

@@ -19,7 +19,7 @@ pub(super) fn no_backsteps(path: &str, at: &Path, errors: &mut ErrorList) {
 }
 
 /// The path must be relative and must not start with the prefix that the kubelet reserves.
-pub(super) fn own_path(path: &str, at: &Path, errors: &mut ErrorList) {
+pub(super) fn non_reserved_path(path: &str, at: &Path, errors: &mut ErrorList) {
     local_path(path, at, errors);
     if path.starts_with("..") && !path.starts_with("../") {
         errors.push(field::invalid(at, path, "must not start with '..'"));

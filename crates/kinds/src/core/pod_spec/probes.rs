@@ -5,23 +5,23 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
-use super::shared::Shared;
+use super::shared::PodContext;
 use crate::check::Node;
 
-pub(super) fn of_container(container: &Node<'_>, shared: &Shared<'_>, errors: &mut ErrorList) {
-    if let Some(lifecycle) = container.given("lifecycle") {
+pub(super) fn validate(container: &Node<'_>, shared: &PodContext<'_>, errors: &mut ErrorList) {
+    if let Some(lifecycle) = container.get_opt("lifecycle") {
         for key in ["postStart", "preStop"] {
-            if let Some(hook) = lifecycle.given(key) {
-                handler(&hook, shared.grace, errors);
+            if let Some(hook) = lifecycle.get_opt(key) {
+                handler(&hook, shared.grace_period, errors);
             }
         }
-        if let Some(signal) = lifecycle.given("stopSignal") {
+        if let Some(signal) = lifecycle.get_opt("stopSignal") {
             stop_signal(&signal, shared.os, errors);
         }
     }
     for key in ["livenessProbe", "readinessProbe", "startupProbe"] {
-        let Some(probe) = container.given(key) else { continue };
-        handler(&probe, shared.grace, errors);
+        let Some(probe) = container.get_opt(key) else { continue };
+        handler(&probe, shared.grace_period, errors);
         for number in ["initialDelaySeconds", "timeoutSeconds", "periodSeconds", "successThreshold", "failureThreshold"]
         {
             probe.nonnegative(number, errors);
@@ -56,20 +56,20 @@ fn stop_signal(signal: &Node<'_>, os: Option<&str>, errors: &mut ErrorList) {
 
 /// The Linux signals, sorted.
 fn signals() -> Vec<String> {
-    let plain = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV STKFLT STOP SYS TERM TRAP TSTP TTIN \
+    let base_names = "ABRT ALRM BUS CHLD CLD CONT FPE HUP ILL INT IO IOT KILL PIPE POLL PROF PWR QUIT SEGV STKFLT STOP SYS TERM TRAP TSTP TTIN \
                  TTOU URG USR1 USR2 VTALRM WINCH XCPU XFSZ RTMIN RTMAX";
-    let mut all: Vec<String> = plain.split(' ').filter(|s| !s.is_empty()).map(|s| format!("SIG{s}")).collect();
-    all.extend((1..=15).map(|n| format!("SIGRTMIN+{n}")));
-    all.extend((1..=14).map(|n| format!("SIGRTMAX-{n}")));
-    all.sort();
-    all
+    let mut signals: Vec<String> = base_names.split(' ').filter(|s| !s.is_empty()).map(|s| format!("SIG{s}")).collect();
+    signals.extend((1..=15).map(|n| format!("SIGRTMIN+{n}")));
+    signals.extend((1..=14).map(|n| format!("SIGRTMAX-{n}")));
+    signals.sort();
+    signals
 }
 
 /// A probe or hook must have exactly one handler.
 fn handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
     let mut found = false;
     for key in ["exec", "httpGet", "tcpSocket", "grpc", "sleep"] {
-        let Some(action) = parent.given(key) else { continue };
+        let Some(action) = parent.get_opt(key) else { continue };
         if found {
             errors.push(field::forbidden(&action.path, "may not specify more than 1 handler type"));
             continue;
@@ -88,8 +88,8 @@ fn handler(parent: &Node<'_>, grace: Option<i64>, errors: &mut ErrorList) {
             _ => {
                 let seconds = action.int("seconds");
                 if let Some(grace) = grace.filter(|g| !(0..=*g).contains(&seconds)) {
-                    let why = format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
-                    errors.push(field::invalid(&action.path, &seconds, why));
+                    let detail = format!("must be non-negative and less than terminationGracePeriodSeconds ({grace})");
+                    errors.push(field::invalid(&action.path, &seconds, detail));
                 }
             }
         }
@@ -108,7 +108,7 @@ fn http_get(action: &Node<'_>, errors: &mut ErrorList) {
         let at = action.path.child("httpHeaders");
         errors.extend(names::is_http_header_name(name).into_iter().map(|m| field::invalid(&at, name, m)));
     }
-    if let Some(protocol) = action.given("protocol") {
+    if let Some(protocol) = action.get_opt("protocol") {
         action.one_of("protocol", &["HTTP1", "HTTP2"], errors);
         if protocol.text() == "HTTP2" {
             if action.str("scheme") != "HTTP" {

@@ -10,9 +10,9 @@ use trireme_machinery::resources::of_pod as total;
 use crate::check::{NOT_NEGATIVE, Node};
 
 /// The unqualified resource names that a container can request.
-const OF_CONTAINERS: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
+const CONTAINER_RESOURCES: [&str; 3] = ["cpu", "memory", "ephemeral-storage"];
 /// All standard unqualified resource names.
-const STANDARD: [&str; 20] = [
+const STANDARD_RESOURCES: [&str; 20] = [
     "cpu",
     "memory",
     "ephemeral-storage",
@@ -35,7 +35,7 @@ const STANDARD: [&str; 20] = [
     "storage",
 ];
 /// Resources whose amounts must be integers.
-const INTEGER: [&str; 8] = [
+const INTEGER_RESOURCES: [&str; 8] = [
     "pods",
     "resourcequotas",
     "services",
@@ -68,17 +68,17 @@ pub(crate) fn may_overcommit(resource: &str) -> bool {
 }
 
 fn is_integer(resource: &str) -> bool {
-    INTEGER.contains(&resource) || resource == "services.loadbalancers" || is_extended_resource(resource)
+    INTEGER_RESOURCES.contains(&resource) || resource == "services.loadbalancers" || is_extended_resource(resource)
 }
 
 /// Validates a resource name. An unqualified name must be a standard resource.
 fn resource_name(resource: &str, at: &Path, errors: &mut ErrorList) -> bool {
-    let wrong = names::is_qualified_name(resource);
-    let is_valid = wrong.is_empty();
-    errors.extend(wrong.into_iter().map(|m| field::invalid(at, resource, m)));
+    let messages = names::is_qualified_name(resource);
+    let is_valid = messages.is_empty();
+    errors.extend(messages.into_iter().map(|m| field::invalid(at, resource, m)));
     if is_valid
         && !resource.contains('/')
-        && !STANDARD.contains(&resource)
+        && !STANDARD_RESOURCES.contains(&resource)
         && !is_huge_page(resource)
         && !is_quota_huge_page(resource)
     {
@@ -96,7 +96,7 @@ fn is_quota_huge_page(resource: &str) -> bool {
 pub(crate) fn container_resource_name(resource: &str, at: &Path, errors: &mut ErrorList) {
     resource_name(resource, at, errors);
     if !resource.contains('/') {
-        if !OF_CONTAINERS.contains(&resource) && !is_huge_page(resource) {
+        if !CONTAINER_RESOURCES.contains(&resource) && !is_huge_page(resource) {
             errors.push(field::invalid(at, resource, "must be a standard resource for containers"));
         }
     } else if !is_native_resource(resource) && !is_extended_resource(resource) {
@@ -115,7 +115,9 @@ pub(crate) fn limit_resource_name(ty: &str, resource: &str, at: &Path, errors: &
 
 /// Whether it is an unqualified name that a quota can limit.
 pub(crate) fn is_quota_resource(resource: &str) -> bool {
-    (STANDARD.contains(&resource) && resource != "storage") || is_huge_page(resource) || is_quota_huge_page(resource)
+    (STANDARD_RESOURCES.contains(&resource) && resource != "storage")
+        || is_huge_page(resource)
+        || is_quota_huge_page(resource)
 }
 
 /// Checks that a quota can limit the resource.
@@ -144,27 +146,27 @@ pub(crate) fn quantity_value(resource: &str, amount: &Node<'_>, errors: &mut Err
 }
 
 /// Huge pages must be a multiple of the page size.
-fn whole_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
+fn validate_huge_pages(resource: &str, amount: &Node<'_>, errors: &mut ErrorList) {
     let Some(size) = resource.strip_prefix("hugepages-") else { return };
     let Some(quantity) = amount.quantity() else { return };
     let size = Quantity::parse(size).ok().filter(|size| size.is_whole() && size.value() > 0);
     if size.is_none_or(|size| quantity.value() % size.value() != 0) {
-        let why = format!("{quantity} is not positive integer multiple of {resource}");
-        errors.push(field::invalid(&amount.path, amount.text(), why));
+        let detail = format!("{quantity} is not positive integer multiple of {resource}");
+        errors.push(field::invalid(&amount.path, amount.text(), detail));
     }
 }
 
 /// A runtime's overhead is validated like a container's limits.
 pub(crate) fn overhead(amounts: &Node<'_>, errors: &mut ErrorList) {
-    of_container(&Node { value: &json!({"limits": amounts.value}), path: amounts.path.clone() }, &[], errors);
+    validate_container(&Node { value: &json!({"limits": amounts.value}), path: amounts.path.clone() }, &[], errors);
 }
 
-pub(super) fn of_container(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
+pub(super) fn validate_container(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
     requirements(resources, claims, container_resource_name, errors);
 }
 
-pub(super) fn of_pod(spec: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
-    let Some(resources) = spec.given("resources") else { return };
+pub(super) fn validate_pod(spec: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
+    let Some(resources) = spec.get_opt("resources") else { return };
     if spec.get("os").str("name") == "windows" {
         errors.push(field::forbidden(&resources.path, "may not be set for a windows pod"));
         return;
@@ -184,22 +186,22 @@ fn requirements(
     for (resource, limit) in &limits {
         name_rule(resource, &limit.path, errors);
         quantity_value(resource, limit, errors);
-        whole_pages(resource, limit, errors);
+        validate_huge_pages(resource, limit, errors);
     }
     let at = resources.path.child("requests");
     for (resource, request) in &requests {
         name_rule(resource, &request.path, errors);
         quantity_value(resource, request, errors);
-        whole_pages(resource, request, errors);
+        validate_huge_pages(resource, request, errors);
         let limit = limits.iter().find(|(r, _)| r == resource).and_then(|(_, limit)| limit.quantity());
         match (request.quantity(), limit) {
             (Some(request), Some(limit)) if request != limit && !may_overcommit(resource) => {
-                let why = format!("must be equal to {resource} limit of {limit}");
-                errors.push(field::invalid(&at, &request.to_string(), why));
+                let detail = format!("must be equal to {resource} limit of {limit}");
+                errors.push(field::invalid(&at, &request.to_string(), detail));
             }
             (Some(request), Some(limit)) if request > limit => {
-                let why = format!("must be less than or equal to {resource} limit of {limit}");
-                errors.push(field::invalid(&at, &request.to_string(), why));
+                let detail = format!("must be less than or equal to {resource} limit of {limit}");
+                errors.push(field::invalid(&at, &request.to_string(), detail));
             }
             (_, None) if !may_overcommit(resource) => {
                 errors.push(field::required(
@@ -210,8 +212,8 @@ fn requirements(
             _ => {}
         }
     }
-    let all = || limits.iter().chain(&requests).map(|(r, _)| *r);
-    if all().any(is_huge_page) && !all().any(|r| matches!(r, "cpu" | "memory")) {
+    let resource_names = || limits.iter().chain(&requests).map(|(r, _)| *r);
+    if resource_names().any(is_huge_page) && !resource_names().any(|r| matches!(r, "cpu" | "memory")) {
         errors.push(field::forbidden(&resources.path, "HugePages require cpu or memory"));
     }
     claim_names(resources, claims, errors);
@@ -230,14 +232,14 @@ fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
         } else {
             let mut key = name.to_owned();
             if !request.is_empty() {
-                claim.named("request", names::is_dns1123_label, errors);
+                claim.check_name("request", names::is_dns1123_label, errors);
                 key = format!("{name}/{request}");
             }
             if seen.contains(&key) {
                 errors.push(field::duplicate(&claim.path, &key));
             } else if request.is_empty() {
-                let doubles = seen.iter().filter(|s| s.split_once('/').is_some_and(|(n, _)| n == name)).count();
-                (0..doubles).for_each(|_| errors.push(field::duplicate(&claim.path, name)));
+                let duplicates = seen.iter().filter(|s| s.split_once('/').is_some_and(|(n, _)| n == name)).count();
+                (0..duplicates).for_each(|_| errors.push(field::duplicate(&claim.path, name)));
             }
             seen.push(key);
         }
@@ -258,28 +260,28 @@ fn claim_names(resources: &Node<'_>, claims: &[&str], errors: &mut ErrorList) {
 fn consistency(spec: &Node<'_>, resources: &Node<'_>, errors: &mut ErrorList) {
     let containers = spec.list("containers");
     let parts = json!({"containers": spec.value["containers"], "initContainers": spec.value["initContainers"]});
-    for which in ["requests", "limits"] {
-        let sums = total(&parts, which);
-        for (resource, own) in resources.entries(which) {
-            if let Some(sum) = sums.get(resource).filter(|_| which == "requests" || is_huge_page(resource))
-                && own.quantity().is_some_and(|own| *sum > own)
+    for key in ["requests", "limits"] {
+        let sums = total(&parts, key);
+        for (resource, pod_amount) in resources.entries(key) {
+            if let Some(sum) = sums.get(resource).filter(|_| key == "requests" || is_huge_page(resource))
+                && pod_amount.quantity().is_some_and(|pod_amount| *sum > pod_amount)
             {
-                let why = format!("must be greater than or equal to aggregate container {which} of {sum}");
-                errors.push(field::invalid(&own.path, own.text(), why));
+                let detail = format!("must be greater than or equal to aggregate container {key} of {sum}");
+                errors.push(field::invalid(&pod_amount.path, pod_amount.text(), detail));
             }
         }
     }
     for (i, container) in containers.iter().enumerate() {
         for (resource, limit) in container.get("resources").entries("limits") {
-            let own = resources.get("limits").get(resource).quantity();
-            if let (Some(limit), Some(own)) = (limit.quantity(), own)
-                && limit > own
+            let pod_limit = resources.get("limits").get(resource).quantity();
+            if let (Some(limit), Some(pod_limit)) = (limit.quantity(), pod_limit)
+                && limit > pod_limit
             {
                 let at = resources.path.child("containers").index(i).key(resource).child("limits");
                 errors.push(field::invalid(
                     &at,
                     &limit.to_string(),
-                    format!("must be less than or equal to pod limits of {own}"),
+                    format!("must be less than or equal to pod limits of {pod_limit}"),
                 ));
             }
         }

@@ -8,13 +8,13 @@ use trireme_machinery::names;
 
 use super::paths::local_path;
 use super::shared::containers;
-use crate::check::{Node, in_order};
+use crate::check::{Node, go_json_object};
 
-const MAX_SYSCTL: usize = 253;
-const SYSCTL: &str = r"([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
+const MAX_SYSCTL_LEN: usize = 253;
+const SYSCTL_PATTERN: &str = r"([a-z0-9]([-_a-z0-9]*[a-z0-9])?[\./])*[a-z0-9]([-_a-z0-9]*[a-z0-9])?";
 
-pub(super) fn of_pod(spec: &Node<'_>, errors: &mut ErrorList) {
-    let Some(context) = spec.given("securityContext") else { return };
+pub(super) fn validate_pod(spec: &Node<'_>, errors: &mut ErrorList) {
+    let Some(context) = spec.get_opt("securityContext") else { return };
     group_id(&context.get("fsGroup"), errors);
     user_id(&context.get("runAsUser"), errors);
     group_id(&context.get("runAsGroup"), errors);
@@ -28,8 +28,8 @@ pub(super) fn of_pod(spec: &Node<'_>, errors: &mut ErrorList) {
     context.one_of("seLinuxChangePolicy", &["MountOption", "Recursive"], errors);
 }
 
-pub(super) fn of_container(container: &Node<'_>, host_users: bool, errors: &mut ErrorList) {
-    let Some(context) = container.given("securityContext") else { return };
+pub(super) fn validate_container(container: &Node<'_>, host_users: bool, errors: &mut ErrorList) {
+    let Some(context) = container.get_opt("securityContext") else { return };
     user_id(&context.get("runAsUser"), errors);
     group_id(&context.get("runAsGroup"), errors);
     context.one_of("procMount", &["Default", "Unmasked"], errors);
@@ -39,12 +39,12 @@ pub(super) fn of_container(container: &Node<'_>, host_users: bool, errors: &mut 
     seccomp(&context, errors);
     if *context.get("allowPrivilegeEscalation").value == false {
         if context.flag("privileged") {
-            let why = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
-            errors.push(field::invalid(&context.path, context.value, why));
+            let detail = "cannot set `allowPrivilegeEscalation` to false and `privileged` to true";
+            errors.push(field::invalid(&context.path, context.value, detail));
         }
         if context.get("capabilities").list("add").iter().any(|c| c.text() == "CAP_SYS_ADMIN") {
-            let why = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
-            errors.push(field::invalid(&context.path, context.value, why));
+            let detail = "cannot set `allowPrivilegeEscalation` to false and `capabilities.Add` CAP_SYS_ADMIN";
+            errors.push(field::invalid(&context.path, context.value, detail));
         }
     }
     windows_options(&context, errors);
@@ -71,15 +71,15 @@ fn sysctls(spec: &Node<'_>, context: &Node<'_>, errors: &mut ErrorList) {
             if !is_sysctl(name) {
                 sysctl.invalid(
                     "name",
-                    format!("must have at most {MAX_SYSCTL} characters and match regex ^{SYSCTL}$"),
+                    format!("must have at most {MAX_SYSCTL_LEN} characters and match regex ^{SYSCTL_PATTERN}$"),
                     errors,
                 );
             } else if seen.contains(&name) {
                 errors.push(field::duplicate(&sysctl.path.child("name"), name));
             }
             seen.insert(name);
-            if let Some(shared) = host_namespace(name).filter(|shared| spec.flag(shared)) {
-                sysctl.invalid("name", format!("may not be specified when '{shared}' is true"), errors);
+            if let Some(flag) = host_namespace(name).filter(|flag| spec.flag(flag)) {
+                sysctl.invalid("name", format!("may not be specified when '{flag}' is true"), errors);
             }
         }
     }
@@ -99,42 +99,42 @@ fn host_namespace(sysctl: &str) -> Option<&'static str> {
 
 /// Segments of lower-case letters, digits, `-` and `_`, separated by `.` or `/`.
 fn is_sysctl(name: &str) -> bool {
-    let edge = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let segment = |s: &str| {
+    let is_alnum = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
+    let is_segment = |s: &str| {
         let bytes = s.as_bytes();
-        let ends = bytes.first().is_some_and(|b| edge(*b)) && bytes.last().is_some_and(|b| edge(*b));
-        ends && bytes.iter().all(|b| edge(*b) || matches!(b, b'-' | b'_'))
+        let has_valid_ends = bytes.first().is_some_and(|b| is_alnum(*b)) && bytes.last().is_some_and(|b| is_alnum(*b));
+        has_valid_ends && bytes.iter().all(|b| is_alnum(*b) || matches!(b, b'-' | b'_'))
     };
-    name.len() <= MAX_SYSCTL && name.split(['.', '/']).all(segment)
+    name.len() <= MAX_SYSCTL_LEN && name.split(['.', '/']).all(is_segment)
 }
 
 fn seccomp(context: &Node<'_>, errors: &mut ErrorList) {
-    let Some(profile) = context.given("seccompProfile") else { return };
-    if profile.required_as("type", "type is required when seccompProfile is set", errors) {
+    let Some(profile) = context.get_opt("seccompProfile") else { return };
+    if profile.required_with_detail("type", "type is required when seccompProfile is set", errors) {
         profile.one_of("type", &["Localhost", "RuntimeDefault", "Unconfined"], errors);
     }
-    match (profile.str("type") == "Localhost", profile.given("localhostProfile")) {
+    match (profile.str("type") == "Localhost", profile.get_opt("localhostProfile")) {
         (true, None) => errors.push(field::required(
             &profile.path.child("localhostProfile"),
             "must be set when seccomp type is Localhost",
         )),
         (true, Some(local)) => local_path(local.text(), &local.path, errors),
         (false, Some(local)) => {
-            let shown = in_order([
+            let formatted = go_json_object([
                 ("Type", go::json(&profile.str("type").into())),
                 ("LocalhostProfile", go::json(local.value)),
             ]);
-            let why = "can only be set when seccomp type is Localhost";
-            errors.push(field::invalid(&local.path, profile.value, why).showing(shown));
+            let detail = "can only be set when seccomp type is Localhost";
+            errors.push(field::invalid(&local.path, profile.value, detail).with_formatted_value(formatted));
         }
         (false, None) => {}
     }
 }
 
 fn app_armor(context: &Node<'_>, errors: &mut ErrorList) {
-    const MAX: usize = 4095;
-    let Some(profile) = context.given("appArmorProfile") else { return };
-    let local = profile.given("localhostProfile");
+    const MAX_PROFILE_LEN: usize = 4095;
+    let Some(profile) = context.get_opt("appArmorProfile") else { return };
+    let local = profile.get_opt("localhostProfile");
     match profile.str("type") {
         "Localhost" => {
             let at = profile.path.child("localhostProfile");
@@ -144,8 +144,8 @@ fn app_armor(context: &Node<'_>, errors: &mut ErrorList) {
             } else if text.is_empty() {
                 errors.push(field::required(&at, "must be set when AppArmor type is Localhost"));
             }
-            if text.len() > MAX {
-                errors.push(field::too_long(&at, MAX));
+            if text.len() > MAX_PROFILE_LEN {
+                errors.push(field::too_long(&at, MAX_PROFILE_LEN));
             }
         }
         "RuntimeDefault" | "Unconfined" => {
@@ -160,11 +160,11 @@ fn app_armor(context: &Node<'_>, errors: &mut ErrorList) {
 
 fn windows_options(context: &Node<'_>, errors: &mut ErrorList) {
     const MAX_SPEC_KIB: usize = 64;
-    let Some(options) = context.given("windowsOptions") else { return };
+    let Some(options) = context.get_opt("windowsOptions") else { return };
     if options.has("gmsaCredentialSpecName") {
-        options.named("gmsaCredentialSpecName", names::is_dns1123_subdomain, errors);
+        options.check_name("gmsaCredentialSpecName", names::is_dns1123_subdomain, errors);
     }
-    if let Some(spec) = options.given("gmsaCredentialSpec") {
+    if let Some(spec) = options.get_opt("gmsaCredentialSpec") {
         if spec.text().is_empty() {
             options.invalid("gmsaCredentialSpec", "gmsaCredentialSpec cannot be an empty string", errors);
         } else if spec.text().len() > MAX_SPEC_KIB * 1024 {
@@ -175,96 +175,96 @@ fn windows_options(context: &Node<'_>, errors: &mut ErrorList) {
             );
         }
     }
-    if let Some(user) = options.given("runAsUserName")
-        && let Some(why) = user_name(user.text())
+    if let Some(user) = options.get_opt("runAsUserName")
+        && let Some(details) = user_name_errors(user.text())
     {
-        for why in why {
-            options.invalid("runAsUserName", why, errors);
+        for detail in details {
+            options.invalid("runAsUserName", detail, errors);
         }
     }
 }
 
 /// Validates a Windows user name.
-fn user_name(name: &str) -> Option<Vec<String>> {
-    const MAX_DOMAIN: usize = 256;
-    const MAX_USER: usize = 104;
+fn user_name_errors(name: &str) -> Option<Vec<String>> {
+    const MAX_DOMAIN_LEN: usize = 256;
+    const MAX_USER_LEN: usize = 104;
     let parts: Vec<&str> = name.split('\\').collect();
-    let one = |why: &str| Some(vec![format!("runAsUserName{why}")]);
+    let single_error = |suffix: &str| Some(vec![format!("runAsUserName{suffix}")]);
     if name.is_empty() {
-        return one(" cannot be an empty string");
+        return single_error(" cannot be an empty string");
     }
     if name.chars().any(char::is_control) {
-        return one(" cannot contain control characters");
+        return single_error(" cannot contain control characters");
     }
     let (domain, user) = match parts.as_slice() {
         [user] => ("", *user),
         [domain, user] => (*domain, *user),
-        _ => return one(" cannot contain more than one backslash"),
+        _ => return single_error(" cannot contain more than one backslash"),
     };
-    let mut wrong = Vec::new();
-    if domain.len() >= MAX_DOMAIN {
-        wrong.push(format!("runAsUserName's Domain length must be under {MAX_DOMAIN} characters"));
+    let mut messages = Vec::new();
+    if domain.len() >= MAX_DOMAIN_LEN {
+        messages.push(format!("runAsUserName's Domain length must be under {MAX_DOMAIN_LEN} characters"));
     }
     if user.is_empty() {
-        wrong.push("runAsUserName's User cannot be empty".to_owned());
-    } else if user.len() > MAX_USER {
-        wrong.push(format!("runAsUserName's User length must not be longer than {MAX_USER} characters"));
+        messages.push("runAsUserName's User cannot be empty".to_owned());
+    } else if user.len() > MAX_USER_LEN {
+        messages.push(format!("runAsUserName's User length must not be longer than {MAX_USER_LEN} characters"));
     }
     if !user.is_empty() && user.chars().all(|c| matches!(c, '.' | ' ')) {
-        wrong.push("runAsUserName's User cannot contain only periods or spaces".to_owned());
+        messages.push("runAsUserName's User cannot contain only periods or spaces".to_owned());
     }
     if user.contains(['"', '/', ':', ';', '|', '=', ',', '+', '*', '?', '<', '>', '@', '[', ']']) {
-        wrong.push("runAsUserName's User cannot contain the following characters: \"/\\:;|=,+*?<>@[]".to_owned());
+        messages.push("runAsUserName's User cannot contain the following characters: \"/\\:;|=,+*?<>@[]".to_owned());
     }
-    (!wrong.is_empty()).then_some(wrong)
+    (!messages.is_empty()).then_some(messages)
 }
 
 /// Validates Windows HostProcess containers.
 pub(super) fn host_process(spec: &Node<'_>, errors: &mut ErrorList) {
     let host_process =
         |node: &Node<'_>| node.get("securityContext").get("windowsOptions").get("hostProcess").value.as_bool();
-    let of_pod = host_process(spec);
-    let all = containers(spec);
+    let pod_value = host_process(spec);
+    let all_containers = containers(spec);
     let mut count = 0;
-    for container in &all {
-        let own = host_process(container);
-        if let (Some(pod), Some(own)) = (of_pod, own)
-            && pod != own
+    for container in &all_containers {
+        let container_value = host_process(container);
+        if let (Some(pod), Some(container_value)) = (pod_value, container_value)
+            && pod != container_value
         {
             let at = container.path.child("securityContext").child("windowsOptions").child("hostProcess");
             errors.push(field::invalid(
                 &at,
-                &own,
+                &container_value,
                 format!("pod hostProcess value must be identical if both are specified, was {pod}"),
             ));
         }
-        count += usize::from(own.or(of_pod).unwrap_or(false));
+        count += usize::from(container_value.or(pod_value).unwrap_or(false));
     }
     if count == 0 {
         return;
     }
-    if count != all.len() {
-        let why = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
-        errors.push(field::invalid(&spec.path, "", why));
+    if count != all_containers.len() {
+        let detail = "If pod contains any hostProcess containers then all containers must be HostProcess containers";
+        errors.push(field::invalid(&spec.path, "", detail));
     }
     if !spec.flag("hostNetwork") {
-        let why = "hostNetwork must be true if pod contains any hostProcess containers";
-        errors.push(field::invalid(&spec.path.child("hostNetwork"), &false, why));
+        let detail = "hostNetwork must be true if pod contains any hostProcess containers";
+        errors.push(field::invalid(&spec.path.child("hostNetwork"), &false, detail));
     }
 }
 
 /// Rejects the fields that a Linux Pod may not set.
 pub(super) fn linux(spec: &Node<'_>, errors: &mut ErrorList) {
-    let why = "windows options cannot be set for a linux pod";
-    spec.get("securityContext").forbidden("windowsOptions", why, errors);
+    let detail = "windows options cannot be set for a linux pod";
+    spec.get("securityContext").forbidden("windowsOptions", detail, errors);
     for container in containers(spec) {
-        container.get("securityContext").forbidden("windowsOptions", why, errors);
+        container.get("securityContext").forbidden("windowsOptions", detail, errors);
     }
 }
 
 /// Rejects the fields that a Windows Pod may not set.
 pub(super) fn windows(spec: &Node<'_>, errors: &mut ErrorList) {
-    const OF_POD: [&str; 11] = [
+    const POD_FIELDS: [&str; 11] = [
         "appArmorProfile",
         "seLinuxOptions",
         "seccompProfile",
@@ -277,7 +277,7 @@ pub(super) fn windows(spec: &Node<'_>, errors: &mut ErrorList) {
         "supplementalGroupsPolicy",
         "seLinuxChangePolicy",
     ];
-    const OF_CONTAINER: [&str; 10] = [
+    const CONTAINER_FIELDS: [&str; 10] = [
         "appArmorProfile",
         "seLinuxOptions",
         "seccompProfile",
@@ -289,17 +289,17 @@ pub(super) fn windows(spec: &Node<'_>, errors: &mut ErrorList) {
         "runAsUser",
         "runAsGroup",
     ];
-    let why = "cannot be set for a windows pod";
-    OF_POD.iter().for_each(|key| spec.get("securityContext").forbidden(key, why, errors));
+    let detail = "cannot be set for a windows pod";
+    POD_FIELDS.iter().for_each(|key| spec.get("securityContext").forbidden(key, detail, errors));
     for key in ["hostUsers", "shareProcessNamespace"] {
-        spec.forbidden(key, why, errors);
+        spec.forbidden(key, detail, errors);
     }
     for key in ["hostPID", "hostIPC"] {
         if spec.flag(key) {
-            errors.push(field::forbidden(&spec.path.child(key), why));
+            errors.push(field::forbidden(&spec.path.child(key), detail));
         }
     }
     for container in containers(spec) {
-        OF_CONTAINER.iter().for_each(|key| container.get("securityContext").forbidden(key, why, errors));
+        CONTAINER_FIELDS.iter().for_each(|key| container.get("securityContext").forbidden(key, detail, errors));
     }
 }

@@ -1,4 +1,4 @@
-//! Checks that several parts of a spec share.
+//! Context and helpers shared by the validators of a Pod's spec.
 
 use std::collections::HashMap;
 
@@ -7,13 +7,13 @@ use serde_json::Value;
 use crate::check::Node;
 
 /// The Pod-level context for validating containers.
-pub(super) struct Shared<'a> {
+pub(super) struct PodContext<'a> {
     /// The volumes that are valid.
     pub(super) volumes: &'a HashMap<&'a str, &'a Value>,
     /// The names of the resource claims.
     pub(super) claims: &'a [&'a str],
     /// The termination grace period in seconds.
-    pub(super) grace: Option<i64>,
+    pub(super) grace_period: Option<i64>,
     /// The restart policy of the Pod.
     pub(super) restart_policy: &'a str,
     /// The operating system, if specified.

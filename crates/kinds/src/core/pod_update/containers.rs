@@ -4,25 +4,25 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
-use super::{MIRROR, annotations, same, take};
+use super::{MIRROR, annotations, copy_field, is_equivalent};
 use crate::cells;
 use crate::check::Node;
 use crate::core::{pod_create, pod_spec, qos};
 use crate::hooks::Context;
-use crate::internal::difference;
+use crate::internal::unified_diff;
 use crate::strategy::{reset, reset_metadata};
 
-const ONLY_RESOURCES: &str = "only cpu and memory resources are mutable";
+const ONLY_RESOURCES_MUTABLE: &str = "only cpu and memory resources are mutable";
 
 /// Discards everything from an `ephemeralcontainers` update except the ephemeral containers.
 pub(crate) fn prepare_ephemeral_containers(new: &mut Value, old: &Value, _: &Context<'_>) {
     let mut spec = old["spec"].clone();
-    take(&mut spec, &new["spec"], "ephemeralContainers");
-    only_spec(new, old, spec);
+    copy_field(&mut spec, &new["spec"], "ephemeralContainers");
+    reset_all_but_spec(new, old, spec);
 }
 
 /// Resets the new Pod to the old one with this spec.
-fn only_spec(new: &mut Value, old: &Value, spec: Value) {
+fn reset_all_but_spec(new: &mut Value, old: &Value, spec: Value) {
     new["spec"] = spec;
     reset(new, old, &["status"]);
     reset_metadata(new, old);
@@ -35,16 +35,16 @@ pub(crate) fn ephemeral_containers(new: &Value, old: &Value) -> ErrorList {
     }
     let mut errors = pod_spec::pod(new);
     annotations(new, old, &mut errors);
-    let containers = Node::of(new, "spec").get("ephemeralContainers");
-    for before in Node::of(old, "spec").list("ephemeralContainers") {
-        let name = before.str("name");
+    let containers = Node::field(new, "spec").get("ephemeralContainers");
+    for old_container in Node::field(old, "spec").list("ephemeralContainers") {
+        let name = old_container.str("name");
         match containers.items().into_iter().rfind(|c| c.str("name") == name) {
             None => errors.push(field::forbidden(
                 &containers.path,
                 format!("existing ephemeral containers {name:?} may not be removed\n"),
             )),
-            Some(now) if !same(now.value, before.value) => {
-                let diff = difference("core.v1.EphemeralContainer", before.value, now.value);
+            Some(container) if !is_equivalent(container.value, old_container.value) => {
+                let diff = unified_diff("core.v1.EphemeralContainer", old_container.value, container.value);
                 errors.push(field::forbidden(
                     &containers.path,
                     format!("existing ephemeral containers {name:?} may not be changed\n{diff}"),
@@ -74,15 +74,15 @@ pub(crate) fn prepare_resize(new: &mut Value, old: &Value, _: &Context<'_>) {
             return;
         }
         for (container, requested) in containers.iter_mut().zip(requested) {
-            take(container, requested, "resources");
-            take(container, requested, "resizePolicy");
+            copy_field(container, requested, "resources");
+            copy_field(container, requested, "resizePolicy");
         }
     }
     if !new["spec"]["resources"].is_null() {
-        take(&mut spec, &new["spec"], "resources");
+        copy_field(&mut spec, &new["spec"], "resources");
     }
-    pod_create::pod_level_resources(&mut spec);
-    only_spec(new, old, spec);
+    pod_create::default_pod_level_resources(&mut spec);
+    reset_all_but_spec(new, old, spec);
 }
 
 /// Validates a `resize` update.
@@ -94,46 +94,48 @@ pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
         return vec![field::forbidden(&Path::new(""), "windows pods cannot be resized")];
     }
     let mut errors = pod_spec::pod(new);
-    let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
+    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
     let class = match cells::str(old, "status.qosClass") {
         "" => qos::class(old),
         class => class,
     };
     if class != qos::class(new) {
-        let why = "Pod QOS Class may not change as a result of resizing";
-        errors.push(field::invalid(&is.path, &cells::str(new, "status.qosClass"), why));
+        let detail = "Pod QOS Class may not change as a result of resizing";
+        errors.push(field::invalid(&spec.path, &cells::str(new, "status.qosClass"), detail));
     }
     let supported = cells::list(old, "status.containerStatuses")
         .iter()
         .find(|c| !c["state"]["running"].is_null())
         .is_none_or(|c| !c["resources"].is_null());
     if !supported {
-        errors.push(field::forbidden(&is.path, "Pod running on node without support for resize"));
+        errors.push(field::forbidden(&spec.path, "Pod running on node without support for resize"));
     }
-    let mut moved = false;
+    let mut layout_changed = false;
     for list in ["containers", "initContainers"] {
-        let (now, before) = (is.list(list), was.list(list));
-        if now.len() != before.len() {
-            let why = format!("{list} may not be added or removed on resize");
-            errors.push(field::forbidden(&is.path.child(list), why));
-            moved = true;
+        let (containers, old_containers) = (spec.list(list), old_spec.list(list));
+        if containers.len() != old_containers.len() {
+            let detail = format!("{list} may not be added or removed on resize");
+            errors.push(field::forbidden(&spec.path.child(list), detail));
+            layout_changed = true;
             continue;
         }
-        for container in now.iter().zip(&before).filter(|(a, b)| a.str("name") != b.str("name")).map(|(a, _)| a) {
-            let why = format!("{list} may not be renamed or reordered on resize");
-            errors.push(field::forbidden(&container.path.child("name"), why));
-            moved = true;
+        for container in
+            containers.iter().zip(&old_containers).filter(|(a, b)| a.str("name") != b.str("name")).map(|(a, _)| a)
+        {
+            let detail = format!("{list} may not be renamed or reordered on resize");
+            errors.push(field::forbidden(&container.path.child("name"), detail));
+            layout_changed = true;
         }
     }
-    if moved {
+    if layout_changed {
         return errors;
     }
     for list in ["initContainers", "containers"] {
-        for (container, before) in is.list(list).iter().zip(was.list(list)) {
-            resized(&container.get("resources"), &before.get("resources"), "resource ", &mut errors);
-            if !same(&without_compute(container.value), &without_compute(before.value)) {
+        for (container, old_container) in spec.list(list).iter().zip(old_spec.list(list)) {
+            forbid_removal(&container.get("resources"), &old_container.get("resources"), "resource ", &mut errors);
+            if !is_equivalent(&without_compute(container.value), &without_compute(old_container.value)) {
                 errors.push(match list {
-                    "containers" => field::forbidden(&is.path, ONLY_RESOURCES),
+                    "containers" => field::forbidden(&spec.path, ONLY_RESOURCES_MUTABLE),
                     _ => field::forbidden(
                         &container.path,
                         "only cpu and memory resources for init or sidecar containers are mutable",
@@ -144,24 +146,24 @@ pub(crate) fn resize(new: &Value, old: &Value) -> ErrorList {
             if list == "initContainers"
                 && container.str("restartPolicy") != "Always"
                 && restarts
-                && !same(container.value, before.value)
+                && !is_equivalent(container.value, old_container.value)
             {
-                let why = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
-                errors.push(field::forbidden(&container.path, why));
+                let detail = "non-sidecar init containers with a resize policy of RestartContainer cannot be resized";
+                errors.push(field::forbidden(&container.path, detail));
             }
         }
     }
-    if was.has("resources") {
-        resized(&is.get("resources"), &was.get("resources"), "pod-level resource ", &mut errors);
+    if old_spec.has("resources") {
+        forbid_removal(&spec.get("resources"), &old_spec.get("resources"), "pod-level resource ", &mut errors);
     }
     errors
 }
 
 /// Requests and limits may not be removed.
-fn resized(is: &Node<'_>, was: &Node<'_>, what: &str, errors: &mut ErrorList) {
+fn forbid_removal(new: &Node<'_>, old: &Node<'_>, prefix: &str, errors: &mut ErrorList) {
     for list in ["requests", "limits"] {
-        if was.entries(list).iter().any(|(name, _)| is.get(list).value.get(name).is_none()) {
-            errors.push(field::forbidden(&is.path.child(list), format!("{what}{list} cannot be removed")));
+        if old.entries(list).iter().any(|(name, _)| new.get(list).value.get(name).is_none()) {
+            errors.push(field::forbidden(&new.path.child(list), format!("{prefix}{list} cannot be removed")));
         }
     }
 }

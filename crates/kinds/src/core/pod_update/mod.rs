@@ -1,7 +1,7 @@
 //! Validates updates of a Pod and its subresources.
 
 mod containers;
-mod reported;
+mod resource_status;
 mod status;
 
 use std::collections::HashSet;
@@ -13,8 +13,8 @@ use trireme_machinery::path::Path;
 
 use super::pod_spec::{self, APP_ARMOR};
 use crate::cells;
-use crate::check::{Node, alike};
-use crate::internal::difference;
+use crate::check::{Node, semantic_eq};
+use crate::internal::unified_diff;
 
 pub(crate) use containers::{ephemeral_containers, prepare_ephemeral_containers, prepare_resize, resize};
 pub(crate) use status::status;
@@ -27,11 +27,11 @@ const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].imag
 pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
     let mut errors = pod_spec::pod(new);
     annotations(new, old, &mut errors);
-    let (is, was) = (Node::of(new, "spec"), Node::of(old, "spec"));
+    let (spec, old_spec) = (Node::field(new, "spec"), Node::field(old, "spec"));
     for list in ["containers", "initContainers"] {
-        let (containers, before) = (is.list(list), was.list(list));
-        if containers.len() != before.len() {
-            errors.push(field::forbidden(&is.path.child(list), "pod updates may not add or remove containers"));
+        let (containers, old_containers) = (spec.list(list), old_spec.list(list));
+        if containers.len() != old_containers.len() {
+            errors.push(field::forbidden(&spec.path.child(list), "pod updates may not add or remove containers"));
             return errors;
         }
         for container in containers {
@@ -42,45 +42,45 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
             }
         }
     }
-    match (is.opt_int("activeDeadlineSeconds"), was.opt_int("activeDeadlineSeconds")) {
-        (Some(now), _) if !(0..=i64::from(i32::MAX)).contains(&now) => {
-            is.within("activeDeadlineSeconds", 0, i64::from(i32::MAX), &mut errors);
+    match (spec.opt_int("activeDeadlineSeconds"), old_spec.opt_int("activeDeadlineSeconds")) {
+        (Some(deadline), _) if !(0..=i64::from(i32::MAX)).contains(&deadline) => {
+            spec.in_range("activeDeadlineSeconds", 0, i64::from(i32::MAX), &mut errors);
             return errors;
         }
-        (Some(now), Some(before)) if before < now => {
-            is.invalid("activeDeadlineSeconds", "must be less than or equal to previous value", &mut errors);
+        (Some(deadline), Some(old_deadline)) if old_deadline < deadline => {
+            spec.invalid("activeDeadlineSeconds", "must be less than or equal to previous value", &mut errors);
             return errors;
         }
         (None, Some(_)) => {
-            is.invalid("activeDeadlineSeconds", "must not update from a positive integer to nil value", &mut errors);
+            spec.invalid("activeDeadlineSeconds", "must not update from a positive integer to nil value", &mut errors);
         }
         _ => {}
     }
-    added_tolerations(&is, &was, &mut errors);
-    deleted_gates(&is, &was, &mut errors);
+    added_tolerations(&spec, &old_spec, &mut errors);
+    deleted_gates(&spec, &old_spec, &mut errors);
 
     // Reset the mutable fields; the rest must be unchanged.
-    let mut rest = is.value.as_object().cloned().unwrap_or_default();
+    let mut rest = spec.value.as_object().cloned().unwrap_or_default();
     for list in ["containers", "initContainers"] {
         let containers = rest.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
-        for (container, before) in containers.zip(cells::list(was.value, list)) {
-            take(container, before, "image");
+        for (container, old_container) in containers.zip(cells::list(old_spec.value, list)) {
+            copy_field(container, old_container, "image");
         }
     }
     for key in ["activeDeadlineSeconds", "schedulingGates", "tolerations"] {
-        take_entry(&mut rest, was.value, key);
+        copy_entry(&mut rest, old_spec.value, key);
     }
-    if was.int("terminationGracePeriodSeconds") < 0 && is.int("terminationGracePeriodSeconds") == 1 {
-        take_entry(&mut rest, was.value, "terminationGracePeriodSeconds");
+    if old_spec.int("terminationGracePeriodSeconds") < 0 && spec.int("terminationGracePeriodSeconds") == 1 {
+        copy_entry(&mut rest, old_spec.value, "terminationGracePeriodSeconds");
     }
-    if !was.is_empty("schedulingGates") {
-        gated(&is, &was, &mut rest, &mut errors);
+    if !old_spec.is_empty("schedulingGates") {
+        validate_gated_placement(&spec, &old_spec, &mut rest, &mut errors);
     }
     let rest = Value::Object(rest);
-    if !alike(&rest, was.value) {
-        let diff = difference("core.v1.PodSpec", was.value, &rest);
+    if !semantic_eq(&rest, old_spec.value) {
+        let diff = unified_diff("core.v1.PodSpec", old_spec.value, &rest);
         errors.push(field::forbidden(
-            &is.path,
+            &spec.path,
             format!("pod updates may not change fields other than {UPDATABLE}\n{diff}"),
         ));
     }
@@ -88,50 +88,55 @@ pub(crate) fn update(new: &Value, old: &Value) -> ErrorList {
 }
 
 /// A Pod with scheduling gates may change its placement constraints, but only to narrow them.
-fn gated(is: &Node<'_>, was: &Node<'_>, rest: &mut Map<String, Value>, errors: &mut ErrorList) {
-    let narrowed = was
+fn validate_gated_placement(
+    spec: &Node<'_>,
+    old_spec: &Node<'_>,
+    rest: &mut Map<String, Value>,
+    errors: &mut ErrorList,
+) {
+    let narrowed = old_spec
         .entries("nodeSelector")
         .into_iter()
-        .all(|(key, value)| is.get("nodeSelector").value.get(key) == Some(value.value));
+        .all(|(key, value)| spec.get("nodeSelector").value.get(key) == Some(value.value));
     if !narrowed {
-        let why = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
-        is.invalid("nodeSelector", why, errors);
+        let detail = "only additions to spec.nodeSelector are allowed (no mutations or deletions)";
+        spec.invalid("nodeSelector", detail, errors);
     }
-    take_entry(rest, was.value, "nodeSelector");
+    copy_entry(rest, old_spec.value, "nodeSelector");
 
     const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
-    let terms = is.get("affinity").get("nodeAffinity").get(REQUIRED).get("nodeSelectorTerms");
-    let before = was.get("affinity").get("nodeAffinity").get(REQUIRED).list("nodeSelectorTerms");
-    let now = terms.items();
-    if !before.is_empty() && before.len() != now.len() {
+    let terms = spec.get("affinity").get("nodeAffinity").get(REQUIRED).get("nodeSelectorTerms");
+    let old_term = old_spec.get("affinity").get("nodeAffinity").get(REQUIRED).list("nodeSelectorTerms");
+    let new_terms = terms.items();
+    if !old_term.is_empty() && old_term.len() != new_terms.len() {
         errors.push(field::invalid(
             &terms.path,
             terms.value,
             "no additions/deletions to non-empty NodeSelectorTerms list are allowed",
         ));
     } else {
-        for (term, before) in now.iter().zip(&before) {
+        for (term, old) in new_terms.iter().zip(&old_term) {
             let only_adds = ["matchExpressions", "matchFields"].iter().all(|list| {
-                let (now, before) = (cells::list(term.value, list), cells::list(before.value, list));
-                now.starts_with(before)
-            }) && !(before.is_empty("matchExpressions")
-                && before.is_empty("matchFields")
+                let (new, old) = (cells::list(term.value, list), cells::list(old.value, list));
+                new.starts_with(old)
+            }) && !(old.is_empty("matchExpressions")
+                && old.is_empty("matchFields")
                 && !(term.is_empty("matchExpressions") && term.is_empty("matchFields")));
             if !only_adds {
-                let why = "only additions are allowed (no mutations or deletions)";
-                errors.push(field::invalid(&term.path, term.value, why));
+                let detail = "only additions are allowed (no mutations or deletions)";
+                errors.push(field::invalid(&term.path, term.value, detail));
             }
         }
     }
     let mut affinity = rest.remove("affinity").unwrap_or_else(|| Value::Object(Map::new()));
-    take(&mut affinity, was.get("affinity").value, "nodeAffinity");
-    if was.has("affinity") || affinity.as_object().is_some_and(|kinds| !kinds.is_empty()) {
+    copy_field(&mut affinity, old_spec.get("affinity").value, "nodeAffinity");
+    if old_spec.has("affinity") || affinity.as_object().is_some_and(|kinds| !kinds.is_empty()) {
         rest.insert("affinity".to_owned(), affinity);
     }
 }
 
 /// Tolerations may be added, and their seconds may change.
-fn added_tolerations(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
+fn added_tolerations(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
     let without_seconds = |toleration: &Value| {
         let mut copy = toleration.clone();
         if let Some(map) = copy.as_object_mut() {
@@ -139,21 +144,21 @@ fn added_tolerations(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
         }
         copy
     };
-    let now: HashSet<Value> = is.list("tolerations").iter().map(|t| without_seconds(t.value)).collect();
-    if !was.list("tolerations").iter().all(|t| now.contains(&without_seconds(t.value))) {
-        let why = "existing toleration can not be modified except its tolerationSeconds";
-        errors.push(field::forbidden(&is.path.child("tolerations"), why));
+    let tolerations: HashSet<Value> = spec.list("tolerations").iter().map(|t| without_seconds(t.value)).collect();
+    if !old_spec.list("tolerations").iter().all(|t| tolerations.contains(&without_seconds(t.value))) {
+        let detail = "existing toleration can not be modified except its tolerationSeconds";
+        errors.push(field::forbidden(&spec.path.child("tolerations"), detail));
     }
 }
 
 /// Scheduling gates may only be removed.
-fn deleted_gates(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
-    let before = was.list("schedulingGates");
-    for gate in is.list("schedulingGates") {
+fn deleted_gates(spec: &Node<'_>, old_spec: &Node<'_>, errors: &mut ErrorList) {
+    let old_gates = old_spec.list("schedulingGates");
+    for gate in spec.list("schedulingGates") {
         let name = gate.str("name");
-        if !before.iter().any(|g| g.str("name") == name) {
-            let why = format!("only deletion is allowed, but found new scheduling gate '{name}'");
-            errors.push(field::forbidden(&gate.path.child("name"), why));
+        if !old_gates.iter().any(|g| g.str("name") == name) {
+            let detail = format!("only deletion is allowed, but found new scheduling gate '{name}'");
+            errors.push(field::forbidden(&gate.path.child("name"), detail));
         }
     }
 }
@@ -161,9 +166,9 @@ fn deleted_gates(is: &Node<'_>, was: &Node<'_>, errors: &mut ErrorList) {
 /// Annotations about the Pod's origin or confinement are immutable.
 fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
     let at = Path::new("metadata").child("annotations");
-    let (is, was) = (&new["metadata"]["annotations"], &old["metadata"]["annotations"]);
-    for (key, value) in was.as_object().into_iter().flatten() {
-        if is.get(key) == Some(value) {
+    let (new_annotations, old_annotations) = (&new["metadata"]["annotations"], &old["metadata"]["annotations"]);
+    for (key, value) in old_annotations.as_object().into_iter().flatten() {
+        if new_annotations.get(key) == Some(value) {
             continue;
         }
         if key.starts_with(APP_ARMOR) {
@@ -173,7 +178,13 @@ fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
             errors.push(field::forbidden(&at.key(key), "may not remove or update mirror pod annotation"));
         }
     }
-    for key in is.as_object().into_iter().flatten().map(|(k, _)| k).filter(|k| was.get(k.as_str()).is_none()) {
+    for key in new_annotations
+        .as_object()
+        .into_iter()
+        .flatten()
+        .map(|(k, _)| k)
+        .filter(|k| old_annotations.get(k.as_str()).is_none())
+    {
         if key.starts_with(APP_ARMOR) {
             errors.push(field::forbidden(&at.key(key), "may not add AppArmor annotations"));
         }
@@ -184,13 +195,13 @@ fn annotations(new: &Value, old: &Value, errors: &mut ErrorList) {
 }
 
 /// Copies one field from another object.
-fn take(object: &mut Value, from: &Value, key: &str) {
+fn copy_field(object: &mut Value, from: &Value, key: &str) {
     if let Some(map) = object.as_object_mut() {
-        take_entry(map, from, key);
+        copy_entry(map, from, key);
     }
 }
 
-fn take_entry(map: &mut Map<String, Value>, from: &Value, key: &str) {
+fn copy_entry(map: &mut Map<String, Value>, from: &Value, key: &str) {
     match from.get(key) {
         Some(value) => _ = map.insert(key.to_owned(), value.clone()),
         None => _ = map.remove(key),
@@ -198,8 +209,8 @@ fn take_entry(map: &mut Map<String, Value>, from: &Value, key: &str) {
 }
 
 /// Whether two values are semantically equal. Empty and absent are the same.
-fn same(a: &Value, b: &Value) -> bool {
-    let empty = |v: &Value| match v {
+fn is_equivalent(a: &Value, b: &Value) -> bool {
+    let is_empty = |v: &Value| match v {
         Value::Null => true,
         Value::Array(list) => list.is_empty(),
         Value::Object(map) => map.is_empty(),
@@ -208,10 +219,10 @@ fn same(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Object(x), Value::Object(y)) => {
             let null = Value::Null;
-            x.iter().all(|(key, value)| same(value, y.get(key).unwrap_or(&null)))
-                && y.iter().all(|(key, value)| x.contains_key(key) || empty(value))
+            x.iter().all(|(key, value)| is_equivalent(value, y.get(key).unwrap_or(&null)))
+                && y.iter().all(|(key, value)| x.contains_key(key) || is_empty(value))
         }
-        (Value::Array(x), Value::Array(y)) => x.len() == y.len() && x.iter().zip(y).all(|(x, y)| same(x, y)),
-        (a, b) => a == b || (empty(a) && empty(b)),
+        (Value::Array(x), Value::Array(y)) => x.len() == y.len() && x.iter().zip(y).all(|(x, y)| is_equivalent(x, y)),
+        (a, b) => a == b || (is_empty(a) && is_empty(b)),
     }
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::{annotations, reported};
+use super::{annotations, resource_status};
 use crate::cells;
 use crate::check::{IMMUTABLE, Node};
 use crate::core::pod_spec;
@@ -15,8 +15,8 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
     let mut errors = ErrorList::new();
     annotations(new, old, &mut errors);
     pod_spec::pod_annotations(new, &mut errors);
-    let (is, was) = (Node::of(new, "status"), Node::of(old, "status"));
-    for condition in is.list("conditions") {
+    let (status, old_status) = (Node::field(new, "status"), Node::field(old, "status"));
+    for condition in status.list("conditions") {
         if condition.int("observedGeneration") < 0 {
             condition.invalid("observedGeneration", "must be a non-negative integer", &mut errors);
         }
@@ -26,42 +26,42 @@ pub(crate) fn status(new: &Value, old: &Value) -> ErrorList {
             errors.extend(names::is_qualified_name(name).into_iter().map(|m| field::invalid(&at, name, m)));
         }
     }
-    let nominated = is.str("nominatedNodeName");
-    if nominated != was.str("nominatedNodeName") && !nominated.is_empty() {
-        is.named("nominatedNodeName", names::is_dns1123_subdomain, &mut errors);
+    let nominated = status.str("nominatedNodeName");
+    if nominated != old_status.str("nominatedNodeName") && !nominated.is_empty() {
+        status.check_name("nominatedNodeName", names::is_dns1123_subdomain, &mut errors);
         if !cells::str(old, "spec.nodeName").is_empty() {
             errors.push(field::forbidden(
-                &is.path.child("nominatedNodeName"),
+                &status.path.child("nominatedNodeName"),
                 "may not be set on pods that are already bound to a node",
             ));
         }
     }
-    if is.int("observedGeneration") < 0 {
-        is.invalid("observedGeneration", "must be a non-negative integer", &mut errors);
+    if status.int("observedGeneration") < 0 {
+        status.invalid("observedGeneration", "must be a non-negative integer", &mut errors);
     }
-    if is.str("qosClass") != was.str("qosClass") {
-        is.invalid("qosClass", IMMUTABLE, &mut errors);
+    if status.str("qosClass") != old_status.str("qosClass") {
+        status.invalid("qosClass", IMMUTABLE, &mut errors);
     }
-    let spec = Node::of(old, "spec");
+    let spec = Node::field(old, "spec");
     for (list, containers) in [
         ("containerStatuses", Some("containers")),
         ("initContainerStatuses", Some("initContainers")),
         ("ephemeralContainerStatuses", None),
     ] {
-        validate_state_transitions(&is, &was, list, &spec, containers, &mut errors);
+        validate_state_transitions(&status, &old_status, list, &spec, containers, &mut errors);
     }
-    addresses(&is, "podIP", "podIPs", true, &mut errors);
-    addresses(&is, "hostIP", "hostIPs", false, &mut errors);
-    let had = ["status.podIPs", "status.hostIPs"].into_iter().flat_map(|list| cells::list(old, list));
-    ip::tolerate(had.filter_map(|address| address["ip"].as_str()), &mut errors);
-    reported::validate(&is, &spec, &mut errors);
+    addresses(&status, "podIP", "podIPs", true, &mut errors);
+    addresses(&status, "hostIP", "hostIPs", false, &mut errors);
+    let old_ips = ["status.podIPs", "status.hostIPs"].into_iter().flat_map(|list| cells::list(old, list));
+    ip::tolerate(old_ips.filter_map(|address| address["ip"].as_str()), &mut errors);
+    resource_status::validate(&status, &spec, &mut errors);
     errors
 }
 
 /// A terminated container that is not restarted may not run again.
 fn validate_state_transitions(
-    is: &Node<'_>,
-    was: &Node<'_>,
+    status: &Node<'_>,
+    old_status: &Node<'_>,
     list: &str,
     spec: &Node<'_>,
     containers: Option<&str>,
@@ -73,36 +73,36 @@ fn validate_state_transitions(
     if containers.is_some() && restarts_all {
         return;
     }
-    for before in was.list(list) {
-        let ended = before.get("state").get("terminated");
-        if ended.value.is_null() {
+    for previous in old_status.list(list) {
+        let terminated = previous.get("state").get("terminated");
+        if terminated.value.is_null() {
             continue;
         }
-        let name = before.str("name");
-        let now = is.list(list).into_iter().find(|s| s.str("name") == name);
-        if now.is_none_or(|s| s.get("state").has("terminated")) {
+        let name = previous.str("name");
+        let current = status.list(list).into_iter().find(|s| s.str("name") == name);
+        if current.is_none_or(|s| s.get("state").has("terminated")) {
             continue;
         }
         let may_restart = containers.is_some_and(|containers| {
             spec.list(containers)
                 .into_iter()
                 .find(|c| c.str("name") == name)
-                .is_some_and(|c| restarts(&c, spec.str("restartPolicy"), ended.int("exitCode")))
+                .is_some_and(|c| should_restart(&c, spec.str("restartPolicy"), terminated.int("exitCode")))
         });
         if !may_restart {
-            let at = is.path.child(list);
-            let index = was.list(list).iter().position(|s| s.str("name") == name).unwrap_or_default();
-            let why = "may not be transitioned to non-terminated state";
-            errors.push(field::forbidden(&at.index(index).child("state"), why));
+            let at = status.path.child(list);
+            let index = old_status.list(list).iter().position(|s| s.str("name") == name).unwrap_or_default();
+            let detail = "may not be transitioned to non-terminated state";
+            errors.push(field::forbidden(&at.index(index).child("state"), detail));
         }
     }
 }
 
 /// Whether a container that exited with this code is restarted.
-fn restarts(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
+fn should_restart(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
     let policy = match container.str("restartPolicy") {
         "" => pod_policy,
-        own => {
+        container_policy => {
             let rule = container.list("restartPolicyRules").into_iter().find(|rule| {
                 let codes = rule.get("exitCodes");
                 let listed = codes.list("values").iter().any(|v| v.value.as_i64() == Some(code));
@@ -115,7 +115,7 @@ fn restarts(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
             if rule.is_some_and(|r| matches!(r.str("action"), "Restart" | "RestartAllContainers")) {
                 return true;
             }
-            own
+            container_policy
         }
     };
     match policy {
@@ -126,27 +126,27 @@ fn restarts(container: &Node<'_>, pod_policy: &str, code: i64) -> bool {
 }
 
 /// The single IP and the list must agree.
-fn addresses(status: &Node<'_>, one: &str, many: &str, both: bool, errors: &mut ErrorList) {
-    let list = status.list(many);
+fn addresses(status: &Node<'_>, ip: &str, list_key: &str, require_both: bool, errors: &mut ErrorList) {
+    let list = status.list(list_key);
     for address in &list {
         errors.extend(ip::address(&address.path, address.str("ip")));
     }
-    let (one, first) = (status.str(one), list.first());
+    let (ip, first) = (status.str(ip), list.first());
     match first {
-        None if both && !one.is_empty() => {
-            status.invalid(many, "podIP and podIPs must either both be set or both be unset", errors);
+        None if require_both && !ip.is_empty() => {
+            status.invalid(list_key, "podIP and podIPs must either both be set or both be unset", errors);
         }
-        Some(_) if both && one.is_empty() => {
-            status.invalid(many, "podIP and podIPs must either both be set or both be unset", errors);
+        Some(_) if require_both && ip.is_empty() => {
+            status.invalid(list_key, "podIP and podIPs must either both be set or both be unset", errors);
         }
-        Some(first) if first.str("ip") != one => {
-            let why = if both { "must be equal to `podIP`" } else { "must be equal to `hostIP`" };
-            first.invalid("ip", why, errors);
+        Some(first) if first.str("ip") != ip => {
+            let detail = if require_both { "must be equal to `podIP`" } else { "must be equal to `hostIP`" };
+            first.invalid("ip", detail, errors);
         }
         _ => {}
     }
-    if list.len() > 1 && !is_dual_stack(&status.get(many), errors) {
-        status.invalid(many, "may specify no more than one IP for each IP family", errors);
+    if list.len() > 1 && !is_dual_stack(&status.get(list_key), errors) {
+        status.invalid(list_key, "may specify no more than one IP for each IP family", errors);
     }
 }
 
@@ -155,11 +155,11 @@ fn is_dual_stack(list: &Node<'_>, errors: &mut ErrorList) -> bool {
     let mut families = Vec::new();
     for (i, address) in list.items().iter().enumerate() {
         let Some(ip) = ip::parse(address.str("ip")) else {
-            let why = format!("failed to check for dual stack with error:invalid IP[{i}]: {}", address.str("ip"));
-            errors.push(field::internal(&list.path, why));
+            let detail = format!("failed to check for dual stack with error:invalid IP[{i}]: {}", address.str("ip"));
+            errors.push(field::internal(&list.path, detail));
             return false;
         };
         families.push(ip.is_ipv4());
     }
-    matches!(families[..], [one, other] if one != other)
+    matches!(families[..], [a, b] if a != b)
 }

@@ -11,12 +11,12 @@ use trireme_machinery::names;
 use trireme_machinery::path::Path;
 
 use super::pod_create::app_armor_profile;
-use super::pod_spec::{APP_ARMOR, SECCOMP_OF_CONTAINER, SECCOMP_OF_POD};
+use super::pod_spec::{APP_ARMOR, CONTAINER_SECCOMP, POD_SECCOMP};
 use crate::check::Node;
 use crate::ip;
 
 /// Deprecated Node labels and what to use instead.
-const OLD_NODE_LABELS: [(&str, &str); 8] = [
+const DEPRECATED_NODE_LABELS: [(&str, &str); 8] = [
     ("beta.kubernetes.io/arch", "deprecated since v1.14; use \"kubernetes.io/arch\" instead"),
     ("beta.kubernetes.io/os", "deprecated since v1.14; use \"kubernetes.io/os\" instead"),
     (
@@ -31,7 +31,7 @@ const OLD_NODE_LABELS: [(&str, &str); 8] = [
 ];
 
 /// Annotations that no longer do anything.
-const OLD_ANNOTATIONS: [(&str, &str); 3] = [
+const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
     (
         "scheduler.alpha.kubernetes.io/critical-pod",
         "non-functional in v1.16+; use the \"priorityClassName\" field instead",
@@ -44,60 +44,60 @@ const USE_SECCOMP_PROFILE: &str = "non-functional in v1.27+; use the \"seccompPr
 const NULL_SELECTOR: &str = "a null labelSelector results in matching no pod";
 
 /// Warnings for a workload's template at the path `at`, usually `spec.template`.
-pub(crate) fn of_template(object: &Value, at: &[&str]) -> Vec<String> {
+pub(crate) fn for_template(object: &Value, at: &[&str]) -> Vec<String> {
     let Some((first, rest)) = at.split_first() else { return Vec::new() };
-    let template = rest.iter().fold(Node::of(object, first), |node, step| node.get(step));
-    of(&template)
+    let template = rest.iter().fold(Node::field(object, first), |node, key| node.get(key));
+    for_pod(&template)
 }
 
 /// Warnings for a workload's template, on create or when the generation changes.
-pub(crate) fn of_workload(object: &Value, old: Option<&Value>, at: &[&str]) -> Vec<String> {
+pub(crate) fn for_workload(object: &Value, old: Option<&Value>, at: &[&str]) -> Vec<String> {
     match old {
         Some(old) if old["metadata"]["generation"] == object["metadata"]["generation"] => Vec::new(),
-        _ => of_template(object, at),
+        _ => for_template(object, at),
     }
 }
 
 /// A warning, on create, about a name that is used in Pod names and hostnames.
-pub(crate) fn of_name(object: &Value, old: Option<&Value>, used: &str) -> Option<String> {
-    let wrong = names::is_dns1123_label(object["metadata"]["name"].as_str().unwrap_or_default());
-    (old.is_none() && !wrong.is_empty()).then(|| {
+pub(crate) fn for_name(object: &Value, old: Option<&Value>, used_in: &str) -> Option<String> {
+    let messages = names::is_dns1123_label(object["metadata"]["name"].as_str().unwrap_or_default());
+    (old.is_none() && !messages.is_empty()).then(|| {
         format!(
-            "metadata.name: this is used in {used}, which can result in surprising behavior; a DNS label is recommended: \
+            "metadata.name: this is used in {used_in}, which can result in surprising behavior; a DNS label is recommended: \
              [{}]",
-            wrong.join(" ")
+            messages.join(" ")
         )
     })
 }
 
 /// Warnings for a Pod or template.
-pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
+pub(crate) fn for_pod(pod: &Node<'_>) -> Vec<String> {
     let mut warnings = Vec::new();
     let spec = pod.get("spec");
     placement(&spec, &mut warnings);
     let annotations = pod.get("metadata").get("annotations");
-    for (key, why) in OLD_ANNOTATIONS.iter().filter(|(key, _)| annotations.has(key)) {
-        add_warning(&mut warnings, &annotations.path.key(key), why);
+    for (key, message) in DEPRECATED_ANNOTATIONS.iter().filter(|(key, _)| annotations.has(key)) {
+        add_warning(&mut warnings, &annotations.path.key(key), message);
     }
-    volumes::kinds(&spec, &mut warnings);
+    volumes::deprecated_types(&spec, &mut warnings);
     volumes::overlaps(&spec, &mut warnings);
-    named_twice(&spec, "hostAliases", "ip", &mut warnings);
-    named_twice(&spec, "imagePullSecrets", "name", &mut warnings);
+    duplicates(&spec, "hostAliases", "ip", &mut warnings);
+    duplicates(&spec, "imagePullSecrets", "name", &mut warnings);
     for secret in spec.list("imagePullSecrets").iter().filter(|secret| secret.str("name").is_empty()) {
         add_warning(&mut warnings, &secret.path.child("name"), "invalid empty name \"\"");
     }
-    whole_bytes(&spec, "overhead", &mut warnings);
-    if !spec.get("securityContext").has("seccompProfile") && annotations.has(SECCOMP_OF_POD) {
-        add_warning(&mut warnings, &annotations.path.key(SECCOMP_OF_POD), USE_SECCOMP_PROFILE);
+    fractional_bytes(&spec, "overhead", &mut warnings);
+    if !spec.get("securityContext").has("seccompProfile") && annotations.has(POD_SECCOMP) {
+        add_warning(&mut warnings, &annotations.path.key(POD_SECCOMP), USE_SECCOMP_PROFILE);
     }
     let containers = containers(&spec);
     for container in &containers {
-        of_container(pod, &spec, &annotations, container, &mut warnings);
+        for_container(pod, &spec, &annotations, container, &mut warnings);
     }
     ports::check(&containers, &mut warnings);
     if spec.int("terminationGracePeriodSeconds") < 0 {
-        let why = "must be >= 0; negative values are invalid and will be treated as 1";
-        add_warning(&mut warnings, &spec.path.child("terminationGracePeriodSeconds"), why);
+        let message = "must be >= 0; negative values are invalid and will be treated as 1";
+        add_warning(&mut warnings, &spec.path.child("terminationGracePeriodSeconds"), message);
     }
     for key in ["podAffinity", "podAntiAffinity"] {
         null_selectors(&spec.get("affinity").get(key), &mut warnings);
@@ -108,31 +108,33 @@ pub(crate) fn of(pod: &Node<'_>) -> Vec<String> {
 }
 
 /// Warnings for the addresses in a Pod's status.
-pub(super) fn of_status(pod: &Value) -> Vec<String> {
-    let addresses = ["podIPs", "hostIPs"].map(|key| Node::of(pod, "status").list(key));
+pub(super) fn for_status(pod: &Value) -> Vec<String> {
+    let addresses = ["podIPs", "hostIPs"].map(|key| Node::field(pod, "status").list(key));
     addresses.iter().flatten().filter_map(|address| ip::address_warning(&address.get("ip"))).collect()
 }
 
 /// Warnings for the AppArmor annotations of a Pod as it was submitted.
-pub(super) fn of_app_armor(pod: &Value) -> Vec<String> {
+pub(super) fn for_app_armor(pod: &Value) -> Vec<String> {
     if pod["metadata"]["annotations"].is_null() || pod["spec"]["os"]["name"] == "windows" {
         return Vec::new();
     }
-    let (spec, annotations) = (Node::of(pod, "spec"), Node::of(pod, "metadata").get("annotations"));
+    let (spec, annotations) = (Node::field(pod, "spec"), Node::field(pod, "metadata").get("annotations"));
     containers(&spec).iter().filter_map(|container| app_armor(&spec, &annotations, container)).collect()
 }
 
 /// A warning for an annotation that no field matches.
 fn app_armor(spec: &Node<'_>, annotations: &Node<'_>, container: &Node<'_>) -> Option<String> {
     let key = format!("{APP_ARMOR}{}", container.str("name"));
-    let annotated = app_armor_profile(annotations.given(&key)?.text());
-    let [own, of_pod] = [container, spec].map(|node| &node.value["securityContext"]["appArmorProfile"]);
-    let why = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
-    (own.is_null() && annotated.as_ref() != Some(of_pod)).then(|| format!("{}: {why}", annotations.path.key(&key)))
+    let annotated = app_armor_profile(annotations.get_opt(&key)?.text());
+    let [container_profile, pod_profile] =
+        [container, spec].map(|node| &node.value["securityContext"]["appArmorProfile"]);
+    let message = "deprecated since v1.30; use the \"appArmorProfile\" field instead";
+    (container_profile.is_null() && annotated.as_ref() != Some(pod_profile))
+        .then(|| format!("{}: {message}", annotations.path.key(&key)))
 }
 
-fn add_warning(warnings: &mut Vec<String>, at: &Path, why: &str) {
-    warnings.push(format!("{at}: {why}"));
+fn add_warning(warnings: &mut Vec<String>, at: &Path, message: &str) {
+    warnings.push(format!("{at}: {message}"));
 }
 
 /// All containers, in the order in which upstream visits them.
@@ -141,15 +143,15 @@ fn containers<'a>(spec: &Node<'a>) -> Vec<Node<'a>> {
 }
 
 /// The warning for a Node label, if it is deprecated.
-pub(crate) fn old_label(key: &str) -> Option<&'static str> {
-    OLD_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, why)| *why)
+pub(crate) fn label_deprecation(key: &str) -> Option<&'static str> {
+    DEPRECATED_NODE_LABELS.iter().find(|(label, _)| *label == key).map(|(_, message)| *message)
 }
 
 /// Warnings for the Pod's node placement.
 fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for (key, label) in spec.entries("nodeSelector") {
-        if let Some(why) = old_label(key) {
-            add_warning(warnings, &label.path, why);
+        if let Some(message) = label_deprecation(key) {
+            add_warning(warnings, &label.path, message);
         }
     }
     let affinity = spec.get("affinity").get("nodeAffinity");
@@ -161,8 +163,8 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
     for constraint in spec.list("topologySpreadConstraints") {
         let key = constraint.str("topologyKey");
-        if let Some(why) = old_label(key) {
-            add_warning(warnings, &constraint.path.child("topologyKey"), &format!("{key} is {why}"));
+        if let Some(message) = label_deprecation(key) {
+            add_warning(warnings, &constraint.path.child("topologyKey"), &format!("{key} is {message}"));
         }
         if !constraint.has("labelSelector") {
             add_warning(warnings, &constraint.path.child("labelSelector"), NULL_SELECTOR);
@@ -170,16 +172,16 @@ fn placement(spec: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-/// Warnings for the expressions of a node selector term, and for their `values` if requested.
-pub(crate) fn expressions(term: &Node<'_>, values: bool, warnings: &mut Vec<String>) {
+/// Warnings for the expressions of a node selector term, and for their values if `check_values` is set.
+pub(crate) fn expressions(term: &Node<'_>, check_values: bool, warnings: &mut Vec<String>) {
     for expression in term.list("matchExpressions") {
         let key = expression.str("key");
-        if let Some(why) = old_label(key) {
-            add_warning(warnings, &expression.path.child("key"), &format!("{key} is {why}"));
+        if let Some(message) = label_deprecation(key) {
+            add_warning(warnings, &expression.path.child("key"), &format!("{key} is {message}"));
         }
-        for value in expression.list("values").iter().filter(|_| values) {
-            for why in names::is_label_value(value.text()) {
-                add_warning(warnings, &value.path, &format!("{} is invalid, {why}", value.text()));
+        for value in expression.list("values").iter().filter(|_| check_values) {
+            for message in names::is_label_value(value.text()) {
+                add_warning(warnings, &value.path, &format!("{} is invalid, {message}", value.text()));
             }
         }
     }
@@ -195,7 +197,7 @@ fn null_selectors(affinity: &Node<'_>, warnings: &mut Vec<String>) {
     }
 }
 
-fn named_twice(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String>) {
+fn duplicates(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for item in spec.list(list) {
         let name = item.str(key);
@@ -206,19 +208,19 @@ fn named_twice(spec: &Node<'_>, list: &str, key: &str, warnings: &mut Vec<String
 }
 
 /// Memory and storage should be whole bytes.
-fn whole_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
+fn fractional_bytes(node: &Node<'_>, key: &str, warnings: &mut Vec<String>) {
     for resource in ["memory", "ephemeral-storage"] {
         let amount = node.get(key).get(resource);
         let Some(quantity) = amount.quantity() else { continue };
         if quantity.milli_value() % 1000 != 0 {
-            let shown = go::quote(&quantity.to_string());
-            let why = format!("fractional byte value {shown} is invalid, must be an integer");
-            add_warning(warnings, &node.path.child(key).key(resource), &why);
+            let quoted = go::quote(&quantity.to_string());
+            let message = format!("fractional byte value {quoted} is invalid, must be an integer");
+            add_warning(warnings, &node.path.child(key).key(resource), &message);
         }
     }
 }
 
-fn of_container(
+fn for_container(
     pod: &Node<'_>,
     spec: &Node<'_>,
     annotations: &Node<'_>,
@@ -226,7 +228,7 @@ fn of_container(
     warnings: &mut Vec<String>,
 ) {
     let security = container.get("securityContext");
-    let key = format!("{SECCOMP_OF_CONTAINER}{}", container.str("name"));
+    let key = format!("{CONTAINER_SECCOMP}{}", container.str("name"));
     if !security.has("seccompProfile") && annotations.has(&key) {
         add_warning(warnings, &annotations.path.key(&key), USE_SECCOMP_PROFILE);
     }
@@ -241,16 +243,16 @@ fn of_container(
             let Some(quantity) = amount.quantity().filter(|quantity| quantity.milli_value() % 1000 != 0) else {
                 continue;
             };
-            let shown = go::quote(&quantity.to_string());
-            let why = format!("fractional byte value {shown} is invalid, must be an integer");
-            add_warning(warnings, &resources.path.child(key).key(resource), &why);
+            let quoted = go::quote(&quantity.to_string());
+            let message = format!("fractional byte value {quoted} is invalid, must be an integer");
+            add_warning(warnings, &resources.path.child(key).key(resource), &message);
         }
     }
-    hidden_variables(container, warnings);
+    shadowed_variables(container, warnings);
 }
 
 /// Warns about variables that are redefined without using their previous value.
-fn hidden_variables(container: &Node<'_>, warnings: &mut Vec<String>) {
+fn shadowed_variables(container: &Node<'_>, warnings: &mut Vec<String>) {
     let mut seen = HashSet::new();
     for variable in container.list("env") {
         let name = variable.str("name");
@@ -259,9 +261,9 @@ fn hidden_variables(container: &Node<'_>, warnings: &mut Vec<String>) {
         }
         let (value, reference) = (variable.str("value"), format!("$({name})"));
         if variable.has("valueFrom") || value == reference || !value.contains(&reference) {
-            let why =
+            let message =
                 format!("hides previous definition of {}, which may be dropped when using apply", go::quote(name));
-            add_warning(warnings, &variable.path, &why);
+            add_warning(warnings, &variable.path, &message);
         }
     }
 }
@@ -272,15 +274,15 @@ mod tests {
 
     use super::*;
 
-    fn of_spec(spec: Value) -> Vec<String> {
-        of_template(&json!({"spec": {"template": {"spec": spec}}}), &["spec", "template"])
+    fn for_spec(spec: Value) -> Vec<String> {
+        for_template(&json!({"spec": {"template": {"spec": spec}}}), &["spec", "template"])
     }
 
     /// The messages of kube-apiserver 1.37.
     #[test]
     fn warns_about_null_selectors_and_duplicates() {
         assert_eq!(
-            of_spec(json!({
+            for_spec(json!({
                 "topologySpreadConstraints": [{"topologyKey": "failure-domain.beta.kubernetes.io/zone"}],
                 "imagePullSecrets": [{}, {"name": "a"}, {"name": "a"}],
                 "affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": [{"weight": 1}]}},
@@ -302,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_and_bytes_are_looked_at() {
+    fn warns_about_shadowed_variables_and_fractional_bytes() {
         let env = json!([
             {"name": "A", "value": "1"},
             {"name": "A", "value": "$(A)2"},
@@ -310,7 +312,7 @@ mod tests {
         ]);
         let resources = json!({"limits": {"memory": "1500m", "cpu": "1500m"}});
         assert_eq!(
-            of_spec(json!({"containers": [{"name": "c", "env": env, "resources": resources}]})),
+            for_spec(json!({"containers": [{"name": "c", "env": env, "resources": resources}]})),
             [
                 "spec.template.spec.containers[0].resources.limits[memory]: fractional byte value \"1500m\" is invalid, \
                  must be an integer",
@@ -321,9 +323,9 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_is_not_noticed_is_not_looked_at() {
+    fn no_warnings_if_generation_is_unchanged() {
         let object = json!({"metadata": {"generation": 1}, "spec": {"template": {"spec": {"imagePullSecrets": [{}]}}}});
-        assert!(of_workload(&object, Some(&object), &["spec", "template"]).is_empty());
-        assert_eq!(of_workload(&object, None, &["spec", "template"]).len(), 1);
+        assert!(for_workload(&object, Some(&object), &["spec", "template"]).is_empty());
+        assert_eq!(for_workload(&object, None, &["spec", "template"]).len(), 1);
     }
 }

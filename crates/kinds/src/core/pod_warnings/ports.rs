@@ -7,11 +7,11 @@ pub(super) fn check(containers: &[Node<'_>], warnings: &mut Vec<String>) {
     let ports: Vec<Node<'_>> = containers.iter().flat_map(|container| container.list("ports")).collect();
     for (i, port) in ports.iter().enumerate() {
         if !port.str("hostIP").is_empty() && port.int("hostPort") == 0 {
-            warnings.push(format!("{}: hostIP set without hostPort: {}", port.path, printed(port)));
+            warnings.push(format!("{}: hostIP set without hostPort: {}", port.path, go_format(port)));
         }
-        for other in ports[..i].iter().filter(|other| number(other) == number(port)) {
-            if let Some(how) = conflict(port, other) {
-                warnings.push(format!("{}: {how} port definition with {}", port.path, other.path));
+        for other in ports[..i].iter().filter(|other| port_key(other) == port_key(port)) {
+            if let Some(kind) = conflict(port, other) {
+                warnings.push(format!("{}: {kind} port definition with {}", port.path, other.path));
             }
         }
     }
@@ -29,18 +29,18 @@ pub(super) fn check(containers: &[Node<'_>], warnings: &mut Vec<String>) {
     }
 }
 
-fn number<'a>(port: &Node<'a>) -> (i64, &'a str) {
+fn port_key<'a>(port: &Node<'a>) -> (i64, &'a str) {
     (port.int("containerPort"), port.str("protocol"))
 }
 
 fn conflict(port: &Node<'_>, other: &Node<'_>) -> Option<&'static str> {
-    let (ip, others_ip) = (port.str("hostIP"), other.str("hostIP"));
-    let (host_port, others_port) = (port.int("hostPort"), other.int("hostPort"));
-    if ip == others_ip && host_port == others_port {
+    let (ip, other_ip) = (port.str("hostIP"), other.str("hostIP"));
+    let (host_port, other_port) = (port.int("hostPort"), other.int("hostPort"));
+    if ip == other_ip && host_port == other_port {
         Some("duplicate")
-    } else if host_port == 0 || others_port == 0 {
+    } else if host_port == 0 || other_port == 0 {
         Some("overlapping")
-    } else if host_port == others_port && ip.is_empty() != others_ip.is_empty() {
+    } else if host_port == other_port && ip.is_empty() != other_ip.is_empty() {
         Some("dangerously ambiguous")
     } else {
         None
@@ -48,7 +48,7 @@ fn conflict(port: &Node<'_>, other: &Node<'_>) -> Option<&'static str> {
 }
 
 /// A port as Go prints its struct.
-fn printed(port: &Node<'_>) -> String {
+fn go_format(port: &Node<'_>) -> String {
     format!(
         "{{Name:{} HostPort:{} ContainerPort:{} Protocol:{} HostIP:{}}}",
         port.str("name"),
@@ -76,7 +76,7 @@ mod tests {
             ]},
         ]}});
         let mut warnings = Vec::new();
-        check(&Node::of(&pod, "spec").list("containers"), &mut warnings);
+        check(&Node::field(&pod, "spec").list("containers"), &mut warnings);
         assert_eq!(
             warnings,
             [

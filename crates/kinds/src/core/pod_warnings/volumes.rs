@@ -6,7 +6,7 @@ use super::add_warning;
 use crate::check::Node;
 
 /// Deprecated volume types.
-const OLD: [(&str, &str); 9] = [
+const DEPRECATED_TYPES: [(&str, &str); 9] = [
     ("photonPersistentDisk", "deprecated in v1.11, non-functional in v1.16+"),
     ("gitRepo", "deprecated in v1.11, and disabled by default in v1.33+"),
     ("scaleIO", "deprecated in v1.16, non-functional in v1.22+"),
@@ -19,12 +19,12 @@ const OLD: [(&str, &str); 9] = [
 ];
 
 /// Warns about deprecated volume types.
-pub(super) fn kinds(spec: &Node<'_>, warnings: &mut Vec<String>) {
+pub(super) fn deprecated_types(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
-        for (key, why) in OLD.iter().filter(|(key, _)| volume.has(key)) {
+        for (key, message) in DEPRECATED_TYPES.iter().filter(|(key, _)| volume.has(key)) {
             // Upstream names one by its Go field.
             let key = if *key == "storageos" { "storageOS" } else { key };
-            add_warning(warnings, &volume.path.child(key), why);
+            add_warning(warnings, &volume.path.child(key), message);
         }
     }
 }
@@ -41,17 +41,17 @@ impl File {
         Self { path: path.trim_end_matches('/').to_owned(), source: source.to_owned() }
     }
 
-    fn shown(&self) -> String {
+    fn display(&self) -> String {
         let path = go::quote(&self.path);
         if self.source.is_empty() { path } else { format!("{path} ({})", self.source) }
     }
 
     /// Whether the paths are equal or one contains the other.
     fn overlaps(&self, other: &Self) -> bool {
-        let inside = |outer: &str, inner: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
+        let contains = |outer: &str, inner: &str| format!("{inner}/").starts_with(&format!("{outer}/"));
         !self.path.is_empty()
             && !other.path.is_empty()
-            && (inside(&self.path, &other.path) || inside(&other.path, &self.path))
+            && (contains(&self.path, &other.path) || contains(&other.path, &self.path))
     }
 }
 
@@ -59,11 +59,11 @@ impl File {
 pub(super) fn overlaps(spec: &Node<'_>, warnings: &mut Vec<String>) {
     for volume in spec.list("volumes") {
         let name = go::quote(volume.str("name"));
-        let mut report = |what: &str, files: &[File]| {
+        let mut report = |label: &str, files: &[File]| {
             for (i, file) in files.iter().enumerate() {
                 for other in files[..i].iter().filter(|other| file.overlaps(other)) {
-                    let (file, other) = (file.shown(), other.shown());
-                    warnings.push(format!("volume {name} ({what}): overlapping paths: {file} with {other}"));
+                    let (file, other) = (file.display(), other.display());
+                    warnings.push(format!("volume {name} ({label}): overlapping paths: {file} with {other}"));
                 }
             }
         };
@@ -87,20 +87,20 @@ fn items(from: &Node<'_>, source: &str) -> Vec<File> {
 
 /// The files of one source of a projected volume.
 fn projected(source: &Node<'_>) -> Vec<File> {
-    if let Some(map) = source.given("configMap").filter(|map| map.has("items")) {
+    if let Some(map) = source.get_opt("configMap").filter(|map| map.has("items")) {
         return items(&map, &format!("ConfigMap {}", go::quote(map.str("name"))));
     }
-    if let Some(secret) = source.given("secret").filter(|secret| secret.has("items")) {
+    if let Some(secret) = source.get_opt("secret").filter(|secret| secret.has("items")) {
         return items(&secret, &format!("Secret {}", go::quote(secret.str("name"))));
     }
-    if let Some(api) = source.given("downwardAPI").filter(|api| api.has("items")) {
+    if let Some(api) = source.get_opt("downwardAPI").filter(|api| api.has("items")) {
         return items(&api, "DownwardAPI");
     }
-    if let Some(token) = source.given("serviceAccountToken") {
+    if let Some(token) = source.get_opt("serviceAccountToken") {
         return vec![File::new(token.str("path"), "ServiceAccountToken")];
     }
-    if let Some(bundle) = source.given("clusterTrustBundle") {
-        let name = bundle.given("name").map_or(bundle.str("signerName"), |name| name.text());
+    if let Some(bundle) = source.get_opt("clusterTrustBundle") {
+        let name = bundle.get_opt("name").map_or(bundle.str("signerName"), |name| name.text());
         return vec![File::new(bundle.str("path"), &format!("ClusterTrustBundle {}", go::quote(name)))];
     }
     let certificate = source.get("podCertificate");
@@ -109,8 +109,8 @@ fn projected(source: &Node<'_>) -> Vec<File> {
         ("keyPath", "PodCertificate key"),
         ("credentialBundlePath", "PodCertificate credential bundle"),
     ];
-    let given = parts.iter().filter(|(key, _)| !certificate.str(key).is_empty());
-    given.map(|(key, what)| File::new(certificate.str(key), what)).collect()
+    let present = parts.iter().filter(|(key, _)| !certificate.str(key).is_empty());
+    present.map(|(key, label)| File::new(certificate.str(key), label)).collect()
 }
 
 #[cfg(test)]
@@ -131,8 +131,8 @@ mod tests {
             {"name": "c", "rbd": {}},
         ]}});
         let mut warnings = Vec::new();
-        kinds(&Node::of(&pod, "spec"), &mut warnings);
-        overlaps(&Node::of(&pod, "spec"), &mut warnings);
+        deprecated_types(&Node::field(&pod, "spec"), &mut warnings);
+        overlaps(&Node::field(&pod, "spec"), &mut warnings);
         assert_eq!(
             warnings,
             [

@@ -1,5 +1,6 @@
-//! [Kubernetes' JSONPath](https://kubernetes.io/docs/reference/kubectl/jsonpath/), as far as printer columns need it: one path,
-//! no templates. It is older than RFC 9535 and differs from it; the rules are those of client-go's `util/jsonpath`.
+//! [Kubernetes' JSONPath](https://kubernetes.io/docs/reference/kubectl/jsonpath/), as far as printer columns need it:
+//! one path, no templates. It is older than RFC 9535 and differs from it; the rules are those of client-go's
+//! `util/jsonpath`.
 
 mod parse;
 
@@ -42,7 +43,7 @@ struct Search {
 // === impl JsonPath ===
 
 impl JsonPath {
-    /// The first value that it finds.
+    /// The first value that the path matches.
     pub(super) fn first<'a>(&'a self, object: &'a Value) -> Option<&'a Value> {
         Search { visits_left: MAX_VISITS }.path(self, vec![object])?.first().copied()
     }
@@ -126,7 +127,7 @@ fn compare(left: &[&Value], operator: &str, right: &[&Value]) -> Option<bool> {
         ([left], [right]) => left.as_i64()?.cmp(&right.as_i64()?),
         _ => return None,
     };
-    let holds = match operator {
+    let predicate = match operator {
         "==" => Ordering::is_eq,
         "!=" => Ordering::is_ne,
         "<" => Ordering::is_lt,
@@ -135,7 +136,7 @@ fn compare(left: &[&Value], operator: &str, right: &[&Value]) -> Option<bool> {
         ">=" => Ordering::is_ge,
         _ => return None,
     };
-    Some(holds(order))
+    Some(predicate(order))
 }
 
 #[cfg(test)]

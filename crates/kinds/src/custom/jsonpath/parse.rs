@@ -39,8 +39,8 @@ fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
     match text.chars().next()? {
         '.' => Some(field(&text[1..])),
         '[' => {
-            let (inside, rest) = text[1..].split_once(']')?;
-            let members = inside.split(',').map(|member| subscript(member.trim_matches(' ')));
+            let (inner, rest) = text[1..].split_once(']')?;
+            let members = inner.split(',').map(|member| subscript(member.trim_matches(' ')));
             Some((Step::Union(members.collect::<Option<_>>()?), rest))
         }
         '"' | '\'' => quoted(text).map(|(string, rest)| (Step::Literal(string.into()), rest)),
@@ -52,7 +52,7 @@ fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
             Some((Step::Literal(number.ok()?), rest))
         }
         first if is_word(first) => {
-            let (word, rest) = until(text, TERMINATORS);
+            let (word, rest) = split_unescaped(text, TERMINATORS);
             Some((word.parse().map(Value::Bool).map_or(Step::Identifier, Step::Literal), rest))
         }
         _ => None,
@@ -60,7 +60,7 @@ fn step(text: &str, follows_descent: bool) -> Option<(Step, &str)> {
 }
 
 fn field(text: &str) -> (Step, &str) {
-    let (name, rest) = until(text, TERMINATORS);
+    let (name, rest) = split_unescaped(text, TERMINATORS);
     (if name == "*" { Step::Wildcard } else { Step::Field(name.replace('\\', "")) }, rest)
 }
 
@@ -85,14 +85,14 @@ fn subscript(text: &str) -> Option<JsonPath> {
 fn filter(text: &str) -> Option<(Step, &str)> {
     let mut rest = text;
     loop {
-        (_, rest) = until(rest, &[')', '"', '\'']);
+        (_, rest) = split_unescaped(rest, &[')', '"', '\'']);
         if !rest.starts_with(QUOTES) {
             break;
         }
         (_, rest) = quoted(rest)?;
     }
     let condition = text.strip_suffix(rest).filter(|condition| !condition.contains(FILTER))?;
-    let (left, comparison) = until(condition, &OPERATORS);
+    let (left, comparison) = split_unescaped(condition, &OPERATORS);
     let right = comparison.trim_start_matches(OPERATORS);
     let comparison = match comparison.strip_suffix(right)? {
         "" => None,
@@ -104,16 +104,16 @@ fn filter(text: &str) -> Option<(Step, &str)> {
 /// Parses the leading string and returns it with the remaining text. Supports the Go escapes that JSON has, and `\'`.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let quote = text.chars().next()?;
-    let (inside, rest) = until(text.strip_prefix(QUOTES)?, &[quote]);
-    let inside = if quote == '"' { inside.to_owned() } else { inside.replace("\\'", "'").replace('"', "\\\"") };
-    Some((serde_json::from_str(&format!("\"{inside}\"")).ok()?, rest.strip_prefix(quote)?))
+    let (inner, rest) = split_unescaped(text.strip_prefix(QUOTES)?, &[quote]);
+    let inner = if quote == '"' { inner.to_owned() } else { inner.replace("\\'", "'").replace('"', "\\\"") };
+    Some((serde_json::from_str(&format!("\"{inner}\"")).ok()?, rest.strip_prefix(quote)?))
 }
 
-/// Splits a text before the first of `ends` that no backslash escapes.
-fn until<'a>(text: &'a str, ends: &[char]) -> (&'a str, &'a str) {
+/// Splits `text` before the first of `terminators` that no backslash escapes.
+fn split_unescaped<'a>(text: &'a str, terminators: &[char]) -> (&'a str, &'a str) {
     let mut escaped = false;
     let end = text.find(|c| {
-        let is_end = !escaped && ends.contains(&c);
+        let is_end = !escaped && terminators.contains(&c);
         escaped = !escaped && c == '\\';
         is_end
     });

@@ -9,7 +9,7 @@ use crate::schema::{Field, Object, Presence, Schema, Shape, TypeId};
 pub(super) struct Draft {
     pub(super) pieces: Pieces,
     /// One slot for the encoded value of each field of each open object, innermost last.
-    pub(super) found: Vec<Option<Chain>>,
+    pub(super) slots: Vec<Option<Chain>>,
 }
 
 // === impl Draft ===
@@ -17,42 +17,42 @@ pub(super) struct Draft {
 impl Draft {
     /// Opens an object, and returns the index of its first slot.
     pub(super) fn open(&mut self, object: &Object) -> usize {
-        let start = self.found.len();
-        self.found.resize(start + object.fields.len(), None);
+        let start = self.slots.len();
+        self.slots.resize(start + object.fields.len(), None);
         start
     }
 
     /// Closes an object, and returns its fields in numerical order, including those that are always written.
     pub(super) fn close(&mut self, schema: &Schema, object: &Object, start: usize) -> Chain {
-        let all = self.fields(schema, object, object.numbered(), 0, start);
-        self.found.truncate(start);
-        all
+        let chain = self.fields(schema, object, object.numbered(), 0, start);
+        self.slots.truncate(start);
+        chain
     }
 
     /// Encodes the fields of the message nested `depth` levels inside an object's message. `fields` is in numerical
     /// order.
     fn fields(&mut self, schema: &Schema, object: &Object, fields: &[u16], depth: usize, start: usize) -> Chain {
         let field = |at: u16| &object.fields[usize::from(at)];
-        let (mut all, mut rest) = (Chain::default(), fields);
-        while let Some((first, behind)) = rest.split_first() {
-            let next = if let Some(around) = field(*first).proto_embedded.get(depth) {
-                let is_outside = |at: &u16| field(*at).proto_embedded.get(depth) != Some(around);
+        let (mut chain, mut rest) = (Chain::default(), fields);
+        while let Some((first, tail)) = rest.split_first() {
+            let next = if let Some(wrapper) = field(*first).proto_embedded.get(depth) {
+                let is_outside = |at: &u16| field(*at).proto_embedded.get(depth) != Some(wrapper);
                 let (inside, outside) = rest.split_at(rest.iter().position(is_outside).unwrap_or(rest.len()));
                 rest = outside;
                 let message = self.fields(schema, object, inside, depth + 1, start);
-                self.pieces.around(*around, message)
+                self.pieces.wrap(*wrapper, message)
             } else {
-                rest = behind;
+                rest = tail;
                 self.field(schema, field(*first), start + usize::from(*first))
             };
-            all = self.pieces.join(all, next);
+            chain = self.pieces.join(chain, next);
         }
-        all
+        chain
     }
 
     fn field(&mut self, schema: &Schema, field: &Field, at: usize) -> Chain {
-        match self.found[at] {
-            Some(found) => found,
+        match self.slots[at] {
+            Some(chain) => chain,
             None if is_always_written(field, schema.shape(field.ty)) => {
                 self.unset_field(schema, field.proto_number, field.ty)
             }
@@ -63,7 +63,7 @@ impl Draft {
     /// Encodes an unset singular field.
     pub(super) fn unset_field(&mut self, schema: &Schema, number: u32, ty: TypeId) -> Chain {
         let content = self.unset(schema, number, ty);
-        if is_scalar(schema.shape(ty)) { content } else { self.pieces.around(number, content) }
+        if is_scalar(schema.shape(ty)) { content } else { self.pieces.wrap(number, content) }
     }
 
     /// The contents of a type's zero message. For a type without a message, its zero value as field `number`.

@@ -24,9 +24,9 @@ pub(super) fn write<'de>(
     from: impl Deserializer<'de>,
     out: &mut Vec<u8>,
 ) {
-    let read = Reader { schema, draft: &mut *draft, number: 1, ty }.content(from);
-    let message = read.ok().flatten().unwrap_or_else(|| {
-        draft.found.clear();
+    let encoded = Reader { schema, draft: &mut *draft, number: 1, ty }.content(from);
+    let message = encoded.ok().flatten().unwrap_or_else(|| {
+        draft.slots.clear();
         draft.unset(schema, 1, ty)
     });
     draft.pieces.drain_into(message, out);
@@ -57,62 +57,63 @@ impl Reader<'_> {
     }
 
     /// Encodes the field that holds the value's message.
-    fn part<'de, D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
+    fn nested<'de, D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
         let Reader { schema, draft, number, ty } = self;
         let message = Reader { schema, draft: &mut *draft, number: 1, ty }.content(from)?;
-        Ok(message.map(|message| draft.pieces.around(number, message)))
+        Ok(message.map(|message| draft.pieces.wrap(number, message)))
     }
 
     fn scalar(self, value: Scalar<'_>) -> Option<Chain> {
         let Reader { schema, draft, number, ty } = self;
         let shape = schema.shape(ty);
-        let is_other = matches!(shape, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_) | Shape::AnyOf(_));
-        (!is_other).then(|| draft.pieces.piece(|out| value.put(shape, number, out)))
+        let is_composite = matches!(shape, Shape::List { .. } | Shape::Map { .. } | Shape::Object(_) | Shape::AnyOf(_));
+        (!is_composite).then(|| draft.pieces.piece(|out| value.put(shape, number, out)))
     }
 
     fn object<'de, A: MapAccess<'de>>(self, object: &Object, mut map: A) -> Result<Chain, A::Error> {
         let Reader { schema, draft, .. } = self;
         let start = draft.open(object);
-        while let Some(known) = map.next_key_seed(Name(object))? {
-            let Some(at) = known else {
+        while let Some(index) = map.next_key_seed(FieldNameSeed(object))? {
+            let Some(at) = index else {
                 map.next_value::<IgnoredAny>()?;
                 continue;
             };
             let field = &object.fields[at];
             let reader = Reader { schema, draft: &mut *draft, number: field.proto_number, ty: field.ty };
-            let found = map.next_value_seed(Member(reader))?;
-            draft.found[start + at] = found;
+            let found = map.next_value_seed(FieldSeed(reader))?;
+            draft.slots[start + at] = found;
         }
         Ok(draft.close(schema, object, start))
     }
 
     /// Encodes a map's entries in key order.
-    fn entries<'de, A: MapAccess<'de>>(self, of: TypeId, mut map: A) -> Result<Chain, A::Error> {
+    fn entries<'de, A: MapAccess<'de>>(self, value_type: TypeId, mut map: A) -> Result<Chain, A::Error> {
         let Reader { schema, draft, number, .. } = self;
         let mut entries = BTreeMap::new();
         while let Some(Key(key)) = map.next_key::<Key<'de>>()? {
-            let value = map.next_value_seed(Item(Reader { schema, draft: &mut *draft, number: 2, ty: of }))?;
+            let value =
+                map.next_value_seed(ItemSeed(Reader { schema, draft: &mut *draft, number: 2, ty: value_type }))?;
             entries.insert(key, value);
         }
-        let mut all = Chain::default();
+        let mut chain = Chain::default();
         for (key, value) in entries {
             let key = draft.pieces.piece(|out| put::bytes(out, 1, key.as_bytes()));
             let entry = draft.pieces.join(key, value);
-            let entry = draft.pieces.around(number, entry);
-            all = draft.pieces.join(all, entry);
+            let entry = draft.pieces.wrap(number, entry);
+            chain = draft.pieces.join(chain, entry);
         }
-        Ok(all)
+        Ok(chain)
     }
 
-    /// Encodes `JSONSchemaPropsOrBool` and similar types. Each alternative has a field, and `like` selects one. Values
-    /// of the wrong type also arrive here, and match none.
-    fn any_of<'de, D: Deserializer<'de>>(self, like: &Value, from: D) -> Result<Option<Chain>, D::Error> {
+    /// Encodes `JSONSchemaPropsOrBool` and similar types. Each alternative has a field, and `sample` selects one.
+    /// Values of the wrong type also arrive here, and match none.
+    fn any_of<'de, D: Deserializer<'de>>(self, sample: &Value, from: D) -> Result<Option<Chain>, D::Error> {
         let Reader { schema, draft, ty, .. } = self;
         let types: &[TypeId] = if let Shape::AnyOf(types) = schema.shape(ty) { types } else { &[] };
-        let Some((number, ty)) = (1..).zip(types).find(|(_, ty)| schema.accepts(**ty, like)) else {
+        let Some((number, ty)) = (1..).zip(types).find(|(_, ty)| schema.accepts(**ty, sample)) else {
             return IgnoredAny::deserialize(from).map(|_| None);
         };
-        let value = Member(Reader { schema, draft: &mut *draft, number, ty: *ty }).deserialize(from)?;
+        let value = FieldSeed(Reader { schema, draft: &mut *draft, number, ty: *ty }).deserialize(from)?;
         // A schema also sets the `allows` field.
         let sets_allows = number > 1 && types.first().is_some_and(|first| matches!(schema.shape(*first), Shape::Bool));
         Ok(value.map(|value| {
@@ -145,68 +146,70 @@ impl<'de> Visitor<'de> for Reader<'_> {
     }
 
     fn visit_i64<E: de::Error>(self, value: i64) -> Result<Option<Chain>, E> {
-        Ok(self.scalar(Scalar::Whole(value)))
+        Ok(self.scalar(Scalar::Int(value)))
     }
 
     fn visit_u64<E: de::Error>(self, value: u64) -> Result<Option<Chain>, E> {
-        Ok(self.scalar(i64::try_from(value).map_or(Scalar::Real(value as f64), Scalar::Whole)))
+        Ok(self.scalar(i64::try_from(value).map_or(Scalar::Float(value as f64), Scalar::Int)))
     }
 
     fn visit_f64<E: de::Error>(self, value: f64) -> Result<Option<Chain>, E> {
-        Ok(self.scalar(Scalar::Real(value)))
+        Ok(self.scalar(Scalar::Float(value)))
     }
 
     fn visit_str<E: de::Error>(self, value: &str) -> Result<Option<Chain>, E> {
-        Ok(self.scalar(Scalar::Text(value)))
+        Ok(self.scalar(Scalar::Str(value)))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Option<Chain>, A::Error> {
         let schema = self.schema;
-        let Shape::List { of, .. } = schema.shape(self.ty) else {
+        let Shape::List { of: item_type, .. } = schema.shape(self.ty) else {
             return self.any_of(&Value::Array(Vec::new()), SeqAccessDeserializer::new(items));
         };
         let Reader { draft, number, .. } = self;
-        let mut all = Chain::default();
-        while let Some(item) = items.next_element_seed(Item(Reader { schema, draft: &mut *draft, number, ty: *of }))? {
-            all = draft.pieces.join(all, item);
+        let mut chain = Chain::default();
+        while let Some(item) =
+            items.next_element_seed(ItemSeed(Reader { schema, draft: &mut *draft, number, ty: *item_type }))?
+        {
+            chain = draft.pieces.join(chain, item);
         }
-        Ok(Some(all))
+        Ok(Some(chain))
     }
 
     fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Option<Chain>, A::Error> {
         let schema = self.schema;
         match schema.shape(self.ty) {
             Shape::Object(object) => self.object(object, map).map(Some),
-            Shape::Map { of, .. } => self.entries(*of, map).map(Some),
+            Shape::Map { of: value_type, .. } => self.entries(*value_type, map).map(Some),
             _ => self.any_of(&Value::Object(Map::new()), MapAccessDeserializer::new(map)),
         }
     }
 }
 
 /// A field's value, including all items of a list or map.
-struct Member<'a>(Reader<'a>);
+struct FieldSeed<'a>(Reader<'a>);
 
-impl<'de> DeserializeSeed<'de> for Member<'_> {
+impl<'de> DeserializeSeed<'de> for FieldSeed<'_> {
     type Value = Option<Chain>;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Option<Chain>, D::Error> {
         let shape = self.0.schema.shape(self.0.ty);
         let is_bare = is_scalar(shape) || matches!(shape, Shape::List { .. } | Shape::Map { .. });
-        if is_bare { self.0.content(from) } else { self.0.part(from) }
+        if is_bare { self.0.content(from) } else { self.0.nested(from) }
     }
 }
 
 /// A list item or map value. It is written even if null, and a nested list gets its own message.
-struct Item<'a>(Reader<'a>);
+struct ItemSeed<'a>(Reader<'a>);
 
-impl<'de> DeserializeSeed<'de> for Item<'_> {
+impl<'de> DeserializeSeed<'de> for ItemSeed<'_> {
     type Value = Chain;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Chain, D::Error> {
         let Reader { schema, draft, number, ty } = self.0;
         let reader = Reader { schema, draft: &mut *draft, number, ty };
-        let read = if is_scalar(schema.shape(ty)) { reader.content(from)? } else { reader.part(from)? };
-        Ok(read.unwrap_or_else(|| draft.unset_field(schema, number, ty)))
+        let encoded = if is_scalar(schema.shape(ty)) { reader.content(from)? } else { reader.nested(from)? };
+        Ok(encoded.unwrap_or_else(|| draft.unset_field(schema, number, ty)))
     }
 }
 
@@ -215,9 +218,9 @@ impl<'de> DeserializeSeed<'de> for Item<'_> {
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);
 
 /// Resolves a field name to its index in the object, if the field exists in protobuf.
-struct Name<'a>(&'a Object);
+struct FieldNameSeed<'a>(&'a Object);
 
-impl<'de> DeserializeSeed<'de> for Name<'_> {
+impl<'de> DeserializeSeed<'de> for FieldNameSeed<'_> {
     type Value = Option<usize>;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Option<usize>, D::Error> {
@@ -225,7 +228,7 @@ impl<'de> DeserializeSeed<'de> for Name<'_> {
     }
 }
 
-impl Visitor<'_> for Name<'_> {
+impl Visitor<'_> for FieldNameSeed<'_> {
     type Value = Option<usize>;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {

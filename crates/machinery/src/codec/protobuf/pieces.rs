@@ -1,7 +1,8 @@
 //! Assembles a message whose parts are written out of order.
 //!
-//! JSON has its own field order, and a length must precede its contents. So each part is appended to a buffer as a piece,
-//! and a message is a chain of pieces. Chains are joined without copying at any depth, and the whole is copied once.
+//! JSON has its own field order, and a length must precede its contents. So each part is appended to a buffer as a
+//! piece, and a message is a chain of pieces. Chains are joined without copying at any depth, and the whole is copied
+//! once.
 
 use std::ops::Range;
 
@@ -46,31 +47,31 @@ impl Pieces {
     }
 
     /// Concatenates two chains.
-    pub(super) fn join(&mut self, before: Chain, behind: Chain) -> Chain {
-        if before.length == 0 {
-            return behind;
+    pub(super) fn join(&mut self, front: Chain, back: Chain) -> Chain {
+        if front.length == 0 {
+            return back;
         }
-        if behind.length == 0 {
-            return before;
+        if back.length == 0 {
+            return front;
         }
-        self.pieces[before.last].next = behind.first;
-        Chain { first: before.first, last: behind.last, length: before.length + behind.length }
+        self.pieces[front.last].next = back.first;
+        Chain { first: front.first, last: back.last, length: front.length + back.length }
     }
 
     /// Wraps a message in a field.
-    pub(super) fn around(&mut self, number: u32, message: Chain) -> Chain {
-        let head = self.piece(|out| put::head(out, number, message.length));
-        self.join(head, message)
+    pub(super) fn wrap(&mut self, number: u32, message: Chain) -> Chain {
+        let header = self.piece(|out| put::header(out, number, message.length));
+        self.join(header, message)
     }
 
     /// Appends a chain to `out`, and clears all pieces.
     pub(super) fn drain_into(&mut self, chain: Chain, out: &mut Vec<u8>) {
         out.reserve(chain.length);
-        let (mut at, mut left) = (chain.first, chain.length);
-        while left > 0 {
+        let (mut at, mut remaining) = (chain.first, chain.length);
+        while remaining > 0 {
             let Piece { bytes, next } = &self.pieces[at];
             out.extend_from_slice(&self.bytes[bytes.clone()]);
-            left -= bytes.len();
+            remaining -= bytes.len();
             at = *next;
         }
         self.bytes.clear();

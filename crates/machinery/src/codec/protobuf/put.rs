@@ -12,14 +12,14 @@ pub(super) fn double(out: &mut Vec<u8>, number: u32, value: f64) {
     out.extend_from_slice(&value.to_bits().to_le_bytes());
 }
 
-/// Bytes, text or a message.
+/// Appends a length-delimited field: bytes, a string or a message.
 pub(super) fn bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
-    head(out, number, bytes.len());
+    header(out, number, bytes.len());
     out.extend_from_slice(bytes);
 }
 
 /// Appends the tag and length of a length-delimited field.
-pub(super) fn head(out: &mut Vec<u8>, number: u32, length: usize) {
+pub(super) fn header(out: &mut Vec<u8>, number: u32, length: usize) {
     tag(out, number, BYTES);
     varint(out, length as u64);
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use serde_json::{Map, Number, Value};
 
 use super::MAGIC;
-use super::wire::{Wire, broken, bytes, fields, number, varint};
+use super::wire::{Wire, bytes, decode_error, fields, number, varint};
 use crate::codec::json;
 use crate::schema::{Object, Schema, Shape, TypeId};
 use crate::{Error, time, tree};
@@ -26,7 +26,7 @@ pub struct Unknown<'a> {
 }
 
 /// Decodes a body's envelope.
-pub fn open(body: &[u8]) -> Result<Unknown<'_>, Error> {
+pub fn decode_envelope(body: &[u8]) -> Result<Unknown<'_>, Error> {
     let rest = body.strip_prefix(MAGIC).ok_or_else(|| {
         Error::Protobuf(
             "provided data does not appear to be a protobuf message, expected prefix [107 56 115 0]".to_owned(),
@@ -66,7 +66,7 @@ impl Reader<'_> {
     /// Decodes a value that has its own message.
     fn message(&self, ty: TypeId, message: &[u8], depth: usize) -> Result<Value, Error> {
         if depth > MAX_DEPTH {
-            return Err(broken("exceeded max depth"));
+            return Err(decode_error("exceeded max depth"));
         }
         match self.schema.shape(ty) {
             Shape::Object(object) => {
@@ -74,7 +74,7 @@ impl Reader<'_> {
                 self.object(object, &[], message, depth, &mut map)?;
                 Ok(Value::Object(map))
             }
-            Shape::Time | Shape::MicroTime => self.instant(ty, message),
+            Shape::Time | Shape::MicroTime => self.timestamp(ty, message),
             Shape::Duration => {
                 let nanos = number(message, 1)?;
                 Ok(Value::String(format!("{nanos}ns")))
@@ -86,7 +86,7 @@ impl Reader<'_> {
             },
             Shape::Any | Shape::Free => match bytes(message, 1)? {
                 Some(raw) if !raw.is_empty() => match json::parse(raw)? {
-                    parsed if parsed.too_deep => Err(broken("exceeded max depth")),
+                    parsed if parsed.too_deep => Err(decode_error("exceeded max depth")),
                     parsed => Ok(parsed.value),
                 },
                 _ => Ok(Value::Null),
@@ -96,7 +96,7 @@ impl Reader<'_> {
                 let mut list = Value::Null;
                 for field in fields(message) {
                     if let (1, wire) = field? {
-                        self.add(ty, wire, depth + 1, &mut list)?;
+                        self.merge_field(ty, wire, depth + 1, &mut list)?;
                     }
                 }
                 Ok(list)
@@ -106,39 +106,40 @@ impl Reader<'_> {
                 let mut map = Value::Null;
                 for field in fields(message) {
                     if let (1, wire) = field? {
-                        self.add(ty, wire, depth + 1, &mut map)?;
+                        self.merge_field(ty, wire, depth + 1, &mut map)?;
                     }
                 }
                 Ok(map)
             }
             Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Double | Shape::String | Shape::Bytes => {
-                Err(broken("a message where a scalar was expected"))
+                Err(decode_error("expected a scalar, found a message"))
             }
         }
     }
 
-    /// Decodes an object's message. `around` holds the numbers of the enclosing messages that are inlined into the same
-    /// JSON object.
+    /// Decodes an object's message. `enclosing` holds the numbers of the enclosing messages that are inlined into the
+    /// same JSON object.
     fn object(
         &self,
         object: &Object,
-        around: &[u32],
+        enclosing: &[u32],
         message: &[u8],
         depth: usize,
         out: &mut Map<String, Value>,
     ) -> Result<(), Error> {
         if depth > MAX_DEPTH {
-            return Err(broken("exceeded max depth"));
+            return Err(decode_error("exceeded max depth"));
         }
         for field in fields(message) {
             let (tag, wire) = field?;
-            let own = object.fields.iter().find(|field| field.proto_number == tag && field.proto_embedded == around);
-            if let Some(field) = own {
+            let direct =
+                object.fields.iter().find(|field| field.proto_number == tag && field.proto_embedded == enclosing);
+            if let Some(field) = direct {
                 let value = out.entry(field.name.to_string()).or_insert(Value::Null);
-                self.add(field.ty, wire, depth + 1, value)?;
+                self.merge_field(field.ty, wire, depth + 1, value)?;
                 continue;
             }
-            let mut inner = around.to_vec();
+            let mut inner = enclosing.to_vec();
             inner.push(tag);
             let embedded = object.fields.iter().any(|field| field.proto_embedded.starts_with(&inner));
             if let (true, Wire::Bytes(message)) = (embedded, wire) {
@@ -149,7 +150,7 @@ impl Reader<'_> {
     }
 
     /// Merges one occurrence of a field. Lists, maps and objects are extended, and other values are replaced.
-    fn add(&self, ty: TypeId, wire: Wire<'_>, depth: usize, into: &mut Value) -> Result<(), Error> {
+    fn merge_field(&self, ty: TypeId, wire: Wire<'_>, depth: usize, into: &mut Value) -> Result<(), Error> {
         match self.schema.shape(ty) {
             Shape::List { of, .. } => match (self.schema.shape(*of), wire) {
                 // Packed encoding, as other languages write it.
@@ -161,11 +162,13 @@ impl Reader<'_> {
                 _ => tree::push(into, self.value(*of, wire, depth)?),
             },
             Shape::Object(object) => match (into, wire) {
-                (Value::Object(known), Wire::Bytes(message)) => self.object(object, &[], message, depth, known)?,
+                (Value::Object(existing), Wire::Bytes(message)) => {
+                    self.object(object, &[], message, depth, existing)?
+                }
                 (into, _) => *into = self.value(ty, wire, depth)?,
             },
             Shape::Map { of, .. } => {
-                let Wire::Bytes(entry) = wire else { return Err(broken("a map entry that is no message")) };
+                let Wire::Bytes(entry) = wire else { return Err(decode_error("map entry is not a message")) };
                 let key = text(bytes(entry, 1)?.unwrap_or_default())?;
                 let mut value = crate::schema::zero::zero(self.schema, *of);
                 for field in fields(entry) {
@@ -196,18 +199,18 @@ impl Reader<'_> {
             (Shape::String, Wire::Bytes(bytes)) => text(bytes).map(Value::String),
             (Shape::Bytes, Wire::Bytes(bytes)) => Ok(Value::String(STANDARD.encode(bytes))),
             (_, Wire::Bytes(message)) => self.message(ty, message, depth),
-            _ => Err(broken("a field of another type")),
+            _ => Err(decode_error("wrong wire type for field")),
         }
     }
 
     /// Decodes seconds and nanoseconds. An empty message is an unset time.
-    fn instant(&self, ty: TypeId, message: &[u8]) -> Result<Value, Error> {
+    fn timestamp(&self, ty: TypeId, message: &[u8]) -> Result<Value, Error> {
         if message.is_empty() {
             return Ok(Value::Null);
         }
         let (seconds, nanos) = (number(message, 1)?, number(message, 2)?);
-        let nanos = i32::try_from(nanos).map_err(|_| broken("a time that is none"))?;
-        let at = Timestamp::new(seconds, nanos).map_err(|_| broken("a time that is none"))?;
+        let nanos = i32::try_from(nanos).map_err(|_| decode_error("invalid timestamp"))?;
+        let at = Timestamp::new(seconds, nanos).map_err(|_| decode_error("invalid timestamp"))?;
         if time::is_zero(at) {
             return Ok(Value::Null);
         }
@@ -221,10 +224,10 @@ impl Reader<'_> {
         let mut out = Value::Null;
         for field in fields(message) {
             let (number, wire) = field?;
-            let Some((_, ty)) = (1..).zip(types).find(|(known, _)| *known == number) else { continue };
+            let Some((_, ty)) = (1..).zip(types).find(|(candidate, _)| *candidate == number) else { continue };
             let is_allows_field = !out.is_null() && matches!(self.schema.shape(*ty), Shape::Bool);
             if !is_allows_field {
-                self.add(*ty, wire, depth + 1, &mut out)?;
+                self.merge_field(*ty, wire, depth + 1, &mut out)?;
             }
         }
         Ok(out)
@@ -233,6 +236,14 @@ impl Reader<'_> {
 
 fn text(bytes: &[u8]) -> Result<String, Error> {
     Ok(String::from_utf8_lossy(bytes).into_owned())
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `decode_envelope`")]
+pub fn open(body: &[u8]) -> Result<Unknown<'_>, Error> {
+    decode_envelope(body)
 }
 
 #[cfg(test)]
@@ -256,7 +267,7 @@ mod tests {
             builder.define(item, Shape::Object(Object::new(vec![field("a", list, 1), field("b", item, 2)])));
             let schema = builder.build();
             let _ = decode(&schema, item, &body);
-            let _ = open(&[MAGIC, &body].concat());
+            let _ = decode_envelope(&[MAGIC, &body].concat());
         }
     }
 
@@ -273,15 +284,15 @@ mod tests {
 
     /// Like `JSONSchemaProps`, whose items are one schema or a list.
     #[test]
-    fn one_or_several_are_read_once_however_deep() {
+    fn nested_unions_are_decoded_in_linear_time() {
         let mut builder = SchemaBuilder::default();
         let unnamed = |shape| Type { name: "".into(), go: "".into(), shape, defaults: None };
         let item = builder.reserve("x", "x");
         let list = builder.add(unnamed(Shape::List { of: item, kind: Default::default() }));
-        let either = builder.add(unnamed(Shape::AnyOf(vec![item, list])));
+        let any_of = builder.add(unnamed(Shape::AnyOf(vec![item, list])));
         let items = Field {
             name: "items".into(),
-            ty: either,
+            ty: any_of,
             required: false,
             presence: Presence::OmitNil,
             default: None,
@@ -295,21 +306,24 @@ mod tests {
         };
         builder.define(item, Shape::Object(Object::new(vec![items])));
         let schema = builder.build();
-        let several = field(1, &[field(2, b""), field(2, &field(1, &field(1, b"")))].concat());
-        let read = decode(&schema, item, &several).unwrap();
-        assert_eq!(read, serde_json::json!({"items": [{}, {"items": {}}]}));
-        let mut broken = b"\x0f".to_vec();
+        let message = field(1, &[field(2, b""), field(2, &field(1, &field(1, b"")))].concat());
+        let decoded = decode(&schema, item, &message).unwrap();
+        assert_eq!(decoded, serde_json::json!({"items": [{}, {"items": {}}]}));
+        let mut malformed = b"\x0f".to_vec();
         for _ in 0..40 {
-            broken = field(1, &field(1, &broken));
+            malformed = field(1, &field(1, &malformed));
         }
-        assert_eq!(decode(&schema, item, &broken).unwrap_err().to_string(), "proto: illegal wireType 7");
+        assert_eq!(decode(&schema, item, &malformed).unwrap_err().to_string(), "proto: illegal wireType 7");
     }
 
     #[test]
     fn decodes_an_envelope() {
         let body = b"k8s\0\n\t\n\x02v1\x12\x03Pod\x12\x02\n\0";
-        assert_eq!(open(body).unwrap(), Unknown { api_version: "v1".to_owned(), kind: "Pod".to_owned(), raw: b"\n\0" });
-        assert!(open(b"{}").unwrap_err().to_string().starts_with("provided data does not appear"));
-        assert_eq!(open(b"k8s\0\n\x7f").unwrap_err().to_string(), "proto: unexpected EOF");
+        assert_eq!(
+            decode_envelope(body).unwrap(),
+            Unknown { api_version: "v1".to_owned(), kind: "Pod".to_owned(), raw: b"\n\0" }
+        );
+        assert!(decode_envelope(b"{}").unwrap_err().to_string().starts_with("provided data does not appear"));
+        assert_eq!(decode_envelope(b"k8s\0\n\x7f").unwrap_err().to_string(), "proto: unexpected EOF");
     }
 }

@@ -13,7 +13,7 @@ pub struct Writer {
     draft: Draft,
 }
 
-/// A whole body: the envelope around the message that `content` writes.
+/// Encodes a complete body: the envelope around the message that `content` writes.
 pub fn body(api_version: &str, kind: &str, content: impl FnOnce(&mut Writer)) -> Vec<u8> {
     let mut writer = Writer { out: MAGIC.to_vec(), ..Writer::default() };
     writer.part(1, |writer| {
@@ -35,18 +35,18 @@ impl Writer {
         self.out
     }
 
-    /// A field that holds the message which `content` writes.
+    /// Writes a field that holds the message which `content` writes.
     pub fn part(&mut self, number: u32, content: impl FnOnce(&mut Self)) {
         let start = self.out.len();
         content(self);
         let end = self.out.len();
         // The length is known only now, and must precede the message.
-        put::head(&mut self.out, number, end - start);
-        let head = self.out.len() - end;
-        self.out[start..].rotate_right(head);
+        put::header(&mut self.out, number, end - start);
+        let header_len = self.out.len() - end;
+        self.out[start..].rotate_right(header_len);
     }
 
-    /// A field that holds bytes or text.
+    /// Writes a bytes or string field.
     pub fn bytes(&mut self, number: u32, bytes: &[u8]) {
         put::bytes(&mut self.out, number, bytes);
     }
@@ -62,7 +62,7 @@ impl Writer {
 mod tests {
     use serde_json::{Value, json};
 
-    use super::super::{decode, open};
+    use super::super::{decode, decode_envelope};
     use super::*;
     use crate::schema::{Field, Object, Presence, SchemaBuilder, Shape, Type};
 
@@ -76,11 +76,11 @@ mod tests {
         message
     }
 
-    /// A schema with one object. Each of `fields` is a name, number, enclosing members, presence and shape.
+    /// A schema with one object. Each of `fields` is a name, number, enclosing field numbers, presence and shape.
     fn schema(fields: Vec<(&str, u32, &[u32], Presence, Shape)>) -> (Schema, TypeId) {
         let mut builder = SchemaBuilder::default();
         let object = builder.reserve("x", "x");
-        let fields = fields.into_iter().map(|(name, proto_number, around, presence, shape)| Field {
+        let fields = fields.into_iter().map(|(name, proto_number, enclosing, presence, shape)| Field {
             name: name.into(),
             ty: builder.add(Type { name: "".into(), go: "".into(), shape, defaults: None }),
             required: false,
@@ -92,7 +92,7 @@ mod tests {
             patch_merge_key: None,
             proto_number,
             embedded: "".into(),
-            proto_embedded: around.to_vec(),
+            proto_embedded: enclosing.to_vec(),
         });
         let fields = fields.collect();
         builder.define(object, Shape::Object(Object::new(fields)));
@@ -113,11 +113,11 @@ mod tests {
             ("key", 7, &[], Null, Shape::Bytes),
             ("selector", 8, &[], Null, Shape::Quantity),
         ]);
-        let wanted = b"\x0a\0\x12\0\x1a\0\x22\x03\x0a\x010\x2a\x06\x08\0\x10\0\x1a\0";
-        assert_eq!(encode(&schema, ty, &json!({})), wanted);
+        let expected = b"\x0a\0\x12\0\x1a\0\x22\x03\x0a\x010\x2a\x06\x08\0\x10\0\x1a\0";
+        assert_eq!(encode(&schema, ty, &json!({})), expected);
         let set = json!({"pointer": 0, "key": "", "selector": "1"});
-        let more = b"\x30\0\x3a\0\x42\x03\x0a\x011";
-        assert_eq!(encode(&schema, ty, &set), [&wanted[..], more].concat());
+        let set_fields = b"\x30\0\x3a\0\x42\x03\x0a\x011";
+        assert_eq!(encode(&schema, ty, &set), [&expected[..], set_fields].concat());
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn one_of_several_types_is_written_where_it_belongs() {
+    fn union_alternatives_use_their_own_field() {
         let mut builder = SchemaBuilder::default();
         let add = |builder: &mut SchemaBuilder, shape| {
             builder.add(Type { name: "".into(), go: "".into(), shape, defaults: None })
@@ -205,9 +205,9 @@ mod tests {
     fn a_body_is_an_envelope() {
         let body = body("apps/v1", "Deployment", |writer| writer.bytes(1, b"x"));
         assert_eq!(body, b"k8s\0\n\x15\n\x07apps/v1\x12\nDeployment\x12\x03\n\x01x\x1a\0\"\0");
-        let opened = open(&body).unwrap();
+        let envelope = decode_envelope(&body).unwrap();
         assert_eq!(
-            (opened.api_version.as_str(), opened.kind.as_str(), opened.raw),
+            (envelope.api_version.as_str(), envelope.kind.as_str(), envelope.raw),
             ("apps/v1", "Deployment", &b"\n\x01x"[..])
         );
     }

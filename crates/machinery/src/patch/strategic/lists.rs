@@ -1,7 +1,7 @@
 //! Merges lists: by key for maps, and as sets for scalars. Lists can be very long, so no step is quadratic.
 //!
-//! Items in the patch keep the patch's order and the others keep the object's, and the two sequences are interleaved by the
-//! object's order.
+//! Items in the patch keep the patch's order and the others keep the object's, and the two sequences are interleaved by
+//! the object's order.
 
 use std::collections::{HashMap, HashSet};
 
@@ -23,18 +23,18 @@ impl<'v> Positions<'v> {
     fn of(list: &'v [Value], key: Option<&'v str>) -> Self {
         let mut first = HashMap::with_capacity(list.len());
         for (at, item) in list.iter().enumerate() {
-            first.entry(named(item, key)).or_insert(at);
+            first.entry(identity(item, key)).or_insert(at);
         }
         Self { key, first }
     }
 
     fn find(&self, item: &Value) -> Option<usize> {
-        self.first.get(&named(item, self.key)).copied()
+        self.first.get(&identity(item, self.key)).copied()
     }
 }
 
 /// An item's identity.
-fn named<'v>(item: &'v Value, key: Option<&str>) -> Option<&'v Value> {
+fn identity<'v>(item: &'v Value, key: Option<&str>) -> Option<&'v Value> {
     match key {
         None => Some(item),
         Some(key) => item.get(key),
@@ -42,9 +42,9 @@ fn named<'v>(item: &'v Value, key: Option<&str>) -> Option<&'v Value> {
 }
 
 impl Merger<'_> {
-    pub(super) fn list(
+    pub(super) fn merge_list(
         &self,
-        own: Vec<Value>,
+        original: Vec<Value>,
         patch: Vec<Value>,
         rule: Rule<'_>,
         deleting: bool,
@@ -52,51 +52,51 @@ impl Merger<'_> {
         if !rule.merge && !deleting {
             return Ok(patch);
         }
-        if own.is_empty() && patch.is_empty() {
-            return Ok(own);
+        if original.is_empty() && patch.is_empty() {
+            return Ok(original);
         }
-        if !of_maps(&own, &patch)? {
+        if !items_are_maps(&original, &patch)? {
             if deleting {
                 let deleted: HashSet<&Value> = patch.iter().collect();
-                return Ok(own.into_iter().filter(|item| !deleted.contains(item)).collect());
+                return Ok(original.into_iter().filter(|item| !deleted.contains(item)).collect());
             }
             let mut seen = HashSet::new();
-            let merged = own.iter().chain(&patch).filter(|item| seen.insert(*item)).cloned().collect();
-            let (named, others) = split(merged, &patch, None)?;
-            return Ok(arrange(named, others, &patch, &own, None));
+            let merged = original.iter().chain(&patch).filter(|item| seen.insert(*item)).cloned().collect();
+            let (listed, others) = split(merged, &patch, None)?;
+            return Ok(arrange(listed, others, &patch, &original, None));
         }
         let item_type = rule.ty.and_then(|ty| self.schema.item(ty));
         let Some(key) = rule.key else {
             let name = item_type.map_or("", |ty| self.type_name(ty));
             return Err(failed(format!("cannot merge lists without merge key for {name}")));
         };
-        let (own, patch) = directives(own, patch, key)?;
-        let mut merged = own.clone();
-        let mut places = Positions::of(&own, Some(key)).first;
+        let (original, patch) = apply_directives(original, patch, key)?;
+        let mut merged = original.clone();
+        let mut positions = Positions::of(&original, Some(key)).first;
         for item in &patch {
             let Value::Object(map) = item else { continue };
             let value = map.get(key).ok_or_else(|| no_merge_key(map, key))?;
-            match places.get(&Some(value)) {
+            match positions.get(&Some(value)) {
                 Some(at) => {
                     let before = match merged[*at].take() {
                         Value::Object(before) => before,
                         _ => Map::new(),
                     };
-                    merged[*at] = Value::Object(self.map(before, map.clone(), item_type)?);
+                    merged[*at] = Value::Object(self.merge_map(before, map.clone(), item_type)?);
                 }
                 None => {
-                    places.insert(Some(value), merged.len());
+                    positions.insert(Some(value), merged.len());
                     merged.push(item.clone());
                 }
             }
         }
-        let (named, others) = split(merged, &patch, Some(key))?;
-        Ok(arrange(named, others, &patch, &own, Some(key)))
+        let (listed, others) = split(merged, &patch, Some(key))?;
+        Ok(arrange(listed, others, &patch, &original, Some(key)))
     }
 }
 
 /// Removes the directive items from the patch, and executes them.
-fn directives(mut own: Vec<Value>, patch: Vec<Value>, key: &str) -> Result<(Vec<Value>, Vec<Value>), Error> {
+fn apply_directives(mut original: Vec<Value>, patch: Vec<Value>, key: &str) -> Result<(Vec<Value>, Vec<Value>), Error> {
     let mut rest = Vec::with_capacity(patch.len());
     let mut deleted = HashSet::new();
     let mut replace = false;
@@ -115,28 +115,32 @@ fn directives(mut own: Vec<Value>, patch: Vec<Value>, key: &str) -> Result<(Vec<
             _ => return Err(failed(unknown_directive(directive, map))),
         }
     }
-    own.retain(|item| !item.get(key).is_some_and(|value| deleted.contains(value)));
-    Ok(if replace { (rest, Vec::new()) } else { (own, rest) })
+    original.retain(|item| !item.get(key).is_some_and(|value| deleted.contains(value)));
+    Ok(if replace { (rest, Vec::new()) } else { (original, rest) })
 }
 
 /// Whether the items are maps; all must be of one type.
-fn of_maps(own: &[Value], patch: &[Value]) -> Result<bool, Error> {
-    let mut types = own.iter().chain(patch).map(go_type);
+fn items_are_maps(original: &[Value], patch: &[Value]) -> Result<bool, Error> {
+    let mut types = original.iter().chain(patch).map(go_type);
     let first = types.next().unwrap_or_default();
     if first == "[]interface {}" {
         return Err(Error::PatchApply("lists of lists are not supported".to_owned()));
     }
     if types.any(|other| other != first) {
-        let lists = Value::Array(vec![Value::Array(own.to_vec()), Value::Array(patch.to_vec())]);
+        let lists = Value::Array(vec![Value::Array(original.to_vec()), Value::Array(patch.to_vec())]);
         return Err(failed(format!("list element types are not identical: {}", sprint(&lists))));
     }
     Ok(first == "map[string]interface {}")
 }
 
-/// Splits a list into the items that `by` names and the others.
-pub(super) fn split(list: Vec<Value>, by: &[Value], key: Option<&str>) -> Result<(Vec<Value>, Vec<Value>), Error> {
-    let (mut named, mut others) = (Vec::new(), Vec::new());
-    let by = Positions::of(by, key);
+/// Splits a list into the items that are in `reference` and the others.
+pub(super) fn split(
+    list: Vec<Value>,
+    reference: &[Value],
+    key: Option<&str>,
+) -> Result<(Vec<Value>, Vec<Value>), Error> {
+    let (mut listed, mut others) = (Vec::new(), Vec::new());
+    let reference = Positions::of(reference, key);
     for item in list {
         if let Some(key) = key {
             let map = item.as_object().ok_or_else(|| expected_map(&item))?;
@@ -144,35 +148,35 @@ pub(super) fn split(list: Vec<Value>, by: &[Value], key: Option<&str>) -> Result
                 return Err(no_merge_key(map, key));
             }
         }
-        if by.find(&item).is_some() { named.push(item) } else { others.push(item) }
+        if reference.find(&item).is_some() { listed.push(item) } else { others.push(item) }
     }
-    Ok((named, others))
+    Ok((listed, others))
 }
 
-/// Recombines the two parts of a list: `named` in the order of `order`, and `others` in the order of `before`.
+/// Recombines the two parts of a list: `listed` in the order of `order`, and `others` in the order of `before`.
 pub(super) fn arrange(
-    mut named: Vec<Value>,
+    mut listed: Vec<Value>,
     mut others: Vec<Value>,
     order: &[Value],
     before: &[Value],
     key: Option<&str>,
 ) -> Vec<Value> {
     let (order, before) = (Positions::of(order, key), Positions::of(before, key));
-    named.sort_by_cached_key(|item| order.find(item).unwrap_or(usize::MAX));
+    listed.sort_by_cached_key(|item| order.find(item).unwrap_or(usize::MAX));
     others.sort_by_cached_key(|item| before.find(item).unwrap_or(usize::MAX));
-    let mut out = Vec::with_capacity(named.len() + others.len());
-    let (mut named, mut others) = (named.into_iter().peekable(), others.into_iter().peekable());
+    let mut out = Vec::with_capacity(listed.len() + others.len());
+    let (mut listed, mut others) = (listed.into_iter().peekable(), others.into_iter().peekable());
     loop {
-        let other_first = match (named.peek(), others.peek()) {
+        let other_first = match (listed.peek(), others.peek()) {
             (None, None) => return out,
             (None, Some(_)) => true,
             (Some(_), None) => false,
-            (Some(named), Some(other)) => match (before.find(other), before.find(named)) {
-                (Some(other), Some(named)) => other < named,
+            (Some(listed), Some(other)) => match (before.find(other), before.find(listed)) {
+                (Some(other), Some(listed)) => other < listed,
                 _ => false,
             },
         };
-        out.extend(if other_first { others.next() } else { named.next() });
+        out.extend(if other_first { others.next() } else { listed.next() });
     }
 }
 
@@ -181,30 +185,30 @@ pub(super) fn check_order(patch: &[Value], order: &[Value], key: Option<&str>) -
     if patch.is_empty() || order.is_empty() {
         return Ok(());
     }
-    let mut kept = Vec::with_capacity(patch.len());
+    let mut items = Vec::with_capacity(patch.len());
     for item in patch {
         match key {
             Some(_) => {
                 let map = item.as_object().ok_or_else(|| expected_map(item))?;
                 if !map.contains_key(DIRECTIVE) {
-                    kept.push(item);
+                    items.push(item);
                 }
             }
-            None => kept.push(item),
+            None => items.push(item),
         }
     }
-    let mut kept = kept.into_iter().peekable();
-    for named in order {
-        let Some(item) = kept.peek() else { return Ok(()) };
+    let mut items = items.into_iter().peekable();
+    for expected in order {
+        let Some(item) = items.peek() else { return Ok(()) };
         let equal = match key {
-            None => *item == named,
-            Some(key) => key_of(item, key)? == key_of(named, key)?,
+            None => *item == expected,
+            Some(key) => key_of(item, key)? == key_of(expected, key)?,
         };
         if equal {
-            kept.next();
+            items.next();
         }
     }
-    match kept.peek() {
+    match items.peek() {
         None => Ok(()),
         Some(_) => Err(failed(format!(
             "The order in patch list:\n{}\n doesn't match {SET_ORDER} list:\n{}\n",

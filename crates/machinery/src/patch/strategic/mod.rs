@@ -32,7 +32,7 @@ pub fn apply(object: &Value, patch: &Value, schema: &Schema, ty: TypeId) -> Resu
         }
     };
     let object = object.as_object().cloned().unwrap_or_default();
-    Merger { schema }.map(object, patch, Some(ty)).map(Value::Object)
+    Merger { schema }.merge_map(object, patch, Some(ty)).map(Value::Object)
 }
 
 /// How a field is patched.
@@ -51,8 +51,8 @@ struct Merger<'a> {
 
 impl<'a> Merger<'a> {
     fn rule(&self, ty: Option<TypeId>, key: &str) -> Result<Rule<'a>, Error> {
-        let free = |ty| Rule { ty, merge: false, replace: false, key: None };
-        let Some(ty) = ty else { return Ok(free(None)) };
+        let default_rule = |ty| Rule { ty, merge: false, replace: false, key: None };
+        let Some(ty) = ty else { return Ok(default_rule(None)) };
         match self.schema.shape(ty) {
             Shape::Object(object) => match object.field(key) {
                 Some(field) => Ok(Rule {
@@ -61,14 +61,14 @@ impl<'a> Merger<'a> {
                     replace: field.patch_strategy.replace,
                     key: field.patch_merge_key.as_deref(),
                 }),
-                None if object.rest.is_some() => Ok(free(None)),
+                None if object.rest.is_some() => Ok(default_rule(None)),
                 None => Err(failed(format!(
                     "unable to find api field in struct {} for the json field {}",
                     self.type_name(ty),
                     quote(key)
                 ))),
             },
-            _ => Ok(free(self.schema.child(ty, key))),
+            _ => Ok(default_rule(self.schema.child(ty, key))),
         }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Merger<'a> {
         name.rsplit_once('.').map_or(&**name, |(_, name)| name)
     }
 
-    fn map(
+    fn merge_map(
         &self,
         mut object: Map<String, Value>,
         mut patch: Map<String, Value>,
@@ -94,7 +94,7 @@ impl<'a> Merger<'a> {
             };
         }
         retain_keys(&mut object, &mut patch)?;
-        self.ordered_lists(&mut object, &mut patch, ty)?;
+        self.merge_ordered_lists(&mut object, &mut patch, ty)?;
         for (name, value) in patch {
             let (key, deleting) = match name.strip_prefix(DELETE_FROM_LIST) {
                 None => (name.as_str(), false),
@@ -105,16 +105,16 @@ impl<'a> Merger<'a> {
                 continue;
             }
             let merged = match (object.remove(key), value) {
-                (Some(Value::Object(own)), Value::Object(patch)) => {
+                (Some(Value::Object(original)), Value::Object(patch)) => {
                     let rule = self.rule(ty, key)?;
-                    Some(Value::Object(if rule.replace { patch } else { self.map(own, patch, rule.ty)? }))
+                    Some(Value::Object(if rule.replace { patch } else { self.merge_map(original, patch, rule.ty)? }))
                 }
-                (Some(Value::Array(own)), Value::Array(patch)) => {
+                (Some(Value::Array(original)), Value::Array(patch)) => {
                     let rule = self.rule(ty, key)?;
-                    Some(Value::Array(self.list(own, patch, rule, deleting)?))
+                    Some(Value::Array(self.merge_list(original, patch, rule, deleting)?))
                 }
-                (own, _) if deleting => own,
-                (_, value) => fresh(value),
+                (original, _) if deleting => original,
+                (_, value) => clean_new_value(value),
             };
             if let Some(merged) = merged {
                 object.insert(key.to_owned(), merged);
@@ -124,33 +124,33 @@ impl<'a> Merger<'a> {
     }
 
     /// Merges the lists whose order the patch specifies, and removes them from the patch.
-    fn ordered_lists(
+    fn merge_ordered_lists(
         &self,
         object: &mut Map<String, Value>,
         patch: &mut Map<String, Value>,
         ty: Option<TypeId>,
     ) -> Result<(), Error> {
-        const FORM: &str = "invalid patch format of setElementOrder list";
+        const INVALID_FORMAT: &str = "invalid patch format of setElementOrder list";
         let names: Vec<String> = patch.keys().filter(|key| key.starts_with(SET_ORDER)).cloned().collect();
         for name in names {
-            let order = list_of(patch.remove(&name).unwrap_or_default())?;
-            let key = after_slash(&name[SET_ORDER.len()..], FORM)?;
-            let own = object.get(key).cloned().map(list_of).transpose()?;
-            let patched = patch.get(key).cloned().map(list_of).transpose()?;
+            let order = into_list(patch.remove(&name).unwrap_or_default())?;
+            let key = after_slash(&name[SET_ORDER.len()..], INVALID_FORMAT)?;
+            let original = object.get(key).cloned().map(into_list).transpose()?;
+            let patched = patch.get(key).cloned().map(into_list).transpose()?;
             let rule = self.rule(ty, key)?;
             lists::check_order(patched.as_deref().unwrap_or_default(), &order, rule.key)?;
-            let before = own.clone().unwrap_or_default();
-            let merged = match (own, patched) {
+            let before = original.clone().unwrap_or_default();
+            let merged = match (original, patched) {
                 (None, None) => continue,
-                (Some(own), None) => own,
+                (Some(original), None) => original,
                 (None, Some(patched)) => match without_directives(Value::Array(patched)) {
                     Some(Value::Array(patched)) => patched,
                     _ => continue,
                 },
-                (Some(own), Some(patched)) => self.list(own, patched, rule, false)?,
+                (Some(original), Some(patched)) => self.merge_list(original, patched, rule, false)?,
             };
-            let (named, others) = lists::split(merged, &order, rule.key)?;
-            let ordered = lists::arrange(named, others, &order, &before, rule.key);
+            let (listed, others) = lists::split(merged, &order, rule.key)?;
+            let ordered = lists::arrange(listed, others, &order, &before, rule.key);
             patch.remove(key);
             object.insert(key.to_owned(), Value::Array(ordered));
         }
@@ -160,23 +160,23 @@ impl<'a> Merger<'a> {
 
 /// Removes the keys of the object that the patch does not name.
 fn retain_keys(object: &mut Map<String, Value>, patch: &mut Map<String, Value>) -> Result<(), Error> {
-    let form = || Error::PatchForm("invalid patch format of retainKeys".to_owned());
+    let invalid_format = || Error::PatchForm("invalid patch format of retainKeys".to_owned());
     let Some(directive) = patch.remove(RETAIN_KEYS) else { return Ok(()) };
-    let Value::Array(retained) = directive else { return Err(form()) };
+    let Value::Array(retained) = directive else { return Err(invalid_format()) };
     let retained: HashSet<&str> = retained.iter().filter_map(Value::as_str).collect();
-    let named = |key: &str| retained.contains(key);
-    let stray = patch.iter().any(|(key, value)| {
-        !value.is_null() && !key.starts_with(DELETE_FROM_LIST) && !key.starts_with(SET_ORDER) && !named(key)
+    let is_retained = |key: &str| retained.contains(key);
+    let has_unretained_key = patch.iter().any(|(key, value)| {
+        !value.is_null() && !key.starts_with(DELETE_FROM_LIST) && !key.starts_with(SET_ORDER) && !is_retained(key)
     });
-    if stray {
-        return Err(form());
+    if has_unretained_key {
+        return Err(invalid_format());
     }
-    object.retain(|key, _| named(key));
+    object.retain(|key, _| is_retained(key));
     Ok(())
 }
 
 /// Prepares a value that is new in the object, by removing nulls and deletion directives.
-fn fresh(value: Value) -> Option<Value> {
+fn clean_new_value(value: Value) -> Option<Value> {
     without_directives(without_nulls(value))
 }
 
@@ -204,11 +204,11 @@ fn without_directives(value: Value) -> Option<Value> {
     }
 }
 
-fn after_slash<'t>(rest: &'t str, form: &str) -> Result<&'t str, Error> {
-    rest.strip_prefix('/').ok_or_else(|| Error::PatchForm(form.to_owned()))
+fn after_slash<'t>(rest: &'t str, message: &str) -> Result<&'t str, Error> {
+    rest.strip_prefix('/').ok_or_else(|| Error::PatchForm(message.to_owned()))
 }
 
-fn list_of(value: Value) -> Result<Vec<Value>, Error> {
+fn into_list(value: Value) -> Result<Vec<Value>, Error> {
     match value {
         Value::Array(list) => Ok(list),
         other => Err(failed(format!("expected a []interface {{}}, but received a {}", go_type(&other)))),
@@ -228,8 +228,8 @@ fn no_merge_key(map: &Map<String, Value>, key: &str) -> Error {
     failed(format!("map: {} does not contain declared merge key: {key}", sprint(&Value::Object(map.clone()))))
 }
 
-fn failed(why: String) -> Error {
-    Error::PatchFailed(why)
+fn failed(message: String) -> Error {
+    Error::PatchFailed(message)
 }
 
 #[cfg(test)]

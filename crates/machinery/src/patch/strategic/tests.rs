@@ -23,18 +23,18 @@ fn field(name: &str, ty: TypeId, strategy: &str, key: &str) -> Field {
 /// A small Pod schema: containers with env and args, finalizers, labels, a strategy with `retainKeys`, and volumes that
 /// are replaced.
 fn pod() -> (Schema, TypeId) {
-    let mut build = SchemaBuilder::default();
-    let plain = |go: &str, shape| Type { name: "".into(), go: go.into(), shape, defaults: Default::default() };
-    let string = build.add(plain("string", Shape::String));
-    let list = |of| Shape::List { of, kind: ListKind::Atomic };
-    let strings = build.add(plain("[]string", list(string)));
-    let labels = build.add(plain("map[string]string", Shape::Map { of: string, atomic: false }));
-    let env = build.add(plain(
+    let mut builder = SchemaBuilder::default();
+    let go_typed = |go: &str, shape| Type { name: "".into(), go: go.into(), shape, defaults: Default::default() };
+    let string = builder.add(go_typed("string", Shape::String));
+    let list = |item_type| Shape::List { of: item_type, kind: ListKind::Atomic };
+    let strings = builder.add(go_typed("[]string", list(string)));
+    let labels = builder.add(go_typed("map[string]string", Shape::Map { of: string, atomic: false }));
+    let env = builder.add(go_typed(
         "v1.EnvVar",
         Shape::Object(Object::new(vec![field("name", string, "", ""), field("value", string, "", "")])),
     ));
-    let envs = build.add(plain("[]v1.EnvVar", list(env)));
-    let container = build.add(plain(
+    let envs = builder.add(go_typed("[]v1.EnvVar", list(env)));
+    let container = builder.add(go_typed(
         "v1.Container",
         Shape::Object(Object::new(vec![
             field("name", string, "", ""),
@@ -43,12 +43,12 @@ fn pod() -> (Schema, TypeId) {
             field("args", strings, "", ""),
         ])),
     ));
-    let containers = build.add(plain("[]v1.Container", list(container)));
-    let strategy = build.add(plain(
+    let containers = builder.add(go_typed("[]v1.Container", list(container)));
+    let strategy = builder.add(go_typed(
         "v1.Strategy",
         Shape::Object(Object::new(vec![field("type", string, "", ""), field("rolling", labels, "", "")])),
     ));
-    let pod = build.add(plain(
+    let pod = builder.add(go_typed(
         "v1.Pod",
         Shape::Object(Object::new(vec![
             field("labels", labels, "", ""),
@@ -59,7 +59,7 @@ fn pod() -> (Schema, TypeId) {
             field("whole", strategy, "replace", ""),
         ])),
     ));
-    (build.build(), pod)
+    (builder.build(), pod)
 }
 
 fn patched(object: Value, patch: Value) -> Result<Value, Error> {
@@ -80,39 +80,39 @@ fn object() -> Value {
 }
 
 #[track_caller]
-fn leads_to(patch: Value, at: &str, expected: Value) {
-    assert_eq!(patched(object(), patch.clone()).unwrap()[at], expected, "{patch}");
+fn assert_patched(patch: Value, key: &str, expected: Value) {
+    assert_eq!(patched(object(), patch.clone()).unwrap()[key], expected, "{patch}");
 }
 
 #[test]
 fn lists_of_maps_are_merged_by_key() {
-    leads_to(
+    assert_patched(
         json!({"containers": [{"name": "c2", "image": "i:9"}, {"name": "c3", "image": "i:3"}]}),
         "containers",
         json!([object()["containers"][0], {"name": "c2", "image": "i:9"}, {"name": "c3", "image": "i:3"}]),
     );
-    leads_to(
+    assert_patched(
         json!({"containers": [{"name": "c1", "env": [{"name": "B", "value": "3"}, {"name": "C", "value": "4"}], "args": ["q"]}]}),
         "containers",
         json!([{"name": "c1", "image": "i:1", "args": ["q"], "env": [{"name": "A", "value": "1"}, {"name": "B", "value": "3"},
                 {"name": "C", "value": "4"}]}, {"name": "c2", "image": "i:2"}]),
     );
-    leads_to(
+    assert_patched(
         json!({"containers": [{"name": "c1", "$patch": "delete"}]}),
         "containers",
         json!([{"name": "c2", "image": "i:2"}]),
     );
-    leads_to(json!({"containers": [{"name": "z"}, {"$patch": "replace"}]}), "containers", json!([{"name": "z"}]));
+    assert_patched(json!({"containers": [{"name": "z"}, {"$patch": "replace"}]}), "containers", json!([{"name": "z"}]));
 }
 
 #[test]
-fn an_order_given_is_kept() {
-    leads_to(
+fn honors_set_element_order() {
+    assert_patched(
         json!({"$setElementOrder/containers": [{"name": "c2"}, {"name": "c1"}], "containers": [{"name": "c2", "image": "i:7"}]}),
         "containers",
         json!([{"name": "c2", "image": "i:7"}, object()["containers"][0]]),
     );
-    leads_to(
+    assert_patched(
         json!({"$setElementOrder/finalizers": ["y", "z", "x"], "finalizers": ["z"]}),
         "finalizers",
         json!(["y", "z", "x"]),
@@ -130,9 +130,9 @@ fn an_order_given_is_kept() {
 
 #[test]
 fn lists_of_scalars_are_sets() {
-    leads_to(json!({"finalizers": ["z", "x"]}), "finalizers", json!(["z", "x", "y"]));
-    leads_to(json!({"$deleteFromPrimitiveList/finalizers": ["x"]}), "finalizers", json!(["y"]));
-    leads_to(
+    assert_patched(json!({"finalizers": ["z", "x"]}), "finalizers", json!(["z", "x", "y"]));
+    assert_patched(json!({"$deleteFromPrimitiveList/finalizers": ["x"]}), "finalizers", json!(["y"]));
+    assert_patched(
         json!({"$deleteFromPrimitiveList/finalizers": ["x"], "$setElementOrder/finalizers": ["n", "y"], "finalizers": ["n"]}),
         "finalizers",
         json!(["n", "y"]),
@@ -141,46 +141,47 @@ fn lists_of_scalars_are_sets() {
 
 #[test]
 fn maps_are_merged_replaced_or_emptied() {
-    leads_to(json!({"labels": {"a": null, "c": "3"}}), "labels", json!({"b": "2", "c": "3"}));
-    leads_to(json!({"labels": {"$patch": "replace", "z": "1"}}), "labels", json!({"z": "1"}));
-    leads_to(json!({"labels": {"$patch": "delete"}}), "labels", json!({}));
-    leads_to(json!({"whole": {"type": "b"}}), "whole", json!({"type": "b"}));
-    leads_to(
+    assert_patched(json!({"labels": {"a": null, "c": "3"}}), "labels", json!({"b": "2", "c": "3"}));
+    assert_patched(json!({"labels": {"$patch": "replace", "z": "1"}}), "labels", json!({"z": "1"}));
+    assert_patched(json!({"labels": {"$patch": "delete"}}), "labels", json!({}));
+    assert_patched(json!({"whole": {"type": "b"}}), "whole", json!({"type": "b"}));
+    assert_patched(
         json!({"strategy": {"$retainKeys": ["type"], "type": "Recreate"}}),
         "strategy",
         json!({"type": "Recreate"}),
     );
-    leads_to(json!({"labels": null}), "labels", Value::Null);
-    let fresh = patched(json!({}), json!({"labels": {"a": null, "b": "1"}, "strategy": {"$patch": "delete"}})).unwrap();
-    assert_eq!(fresh, json!({"labels": {"b": "1"}}));
+    assert_patched(json!({"labels": null}), "labels", Value::Null);
+    let result =
+        patched(json!({}), json!({"labels": {"a": null, "b": "1"}, "strategy": {"$patch": "delete"}})).unwrap();
+    assert_eq!(result, json!({"labels": {"b": "1"}}));
 }
 
 #[test]
 fn merge_errors_match_upstream() {
-    let refused = |patch: Value| {
+    let error_for = |patch: Value| {
         let error = patched(object(), patch).unwrap_err();
         let status = crate::patch::status(&error);
         (status.code(), status.message)
     };
     assert_eq!(
-        refused(json!({"containers": [{"image": "i:3"}]})),
+        error_for(json!({"containers": [{"image": "i:3"}]})),
         (500, "map: map[image:i:3] does not contain declared merge key: name".to_owned())
     );
     assert_eq!(
-        refused(json!({"strategy": {"$retainKeys": ["type"], "rolling": {"a": "b"}}})),
+        error_for(json!({"strategy": {"$retainKeys": ["type"], "rolling": {"a": "b"}}})),
         (400, "invalid patch format of retainKeys".to_owned())
     );
     assert_eq!(
-        refused(json!({"$deleteFromPrimitiveList": ["x"]})),
+        error_for(json!({"$deleteFromPrimitiveList": ["x"]})),
         (400, "invalid patch format of primitive list".to_owned())
     );
     assert_eq!(
-        refused(json!({"labels": {"$patch": "explode"}})),
+        error_for(json!({"labels": {"$patch": "explode"}})),
         (500, "unknown patch type: explode in map: map[$patch:explode]".to_owned())
     );
     assert_eq!(
-        refused(json!({"$setElementOrder/nothing": []})).1,
+        error_for(json!({"$setElementOrder/nothing": []})).1,
         "unable to find api field in struct Pod for the json field \"nothing\""
     );
-    assert_eq!(refused(json!([])).1, "json: cannot unmarshal array into Go value of type map[string]interface {}");
+    assert_eq!(error_for(json!([])).1, "json: cannot unmarshal array into Go value of type map[string]interface {}");
 }

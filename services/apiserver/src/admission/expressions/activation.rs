@@ -22,7 +22,7 @@ pub(in crate::admission) struct Activation {
     namespace: Value,
     params: Value,
     /// `authorizer` and `authorizer.requestResource`.
-    access: Option<[Value; 2]>,
+    authorizer_vars: Option<[Value; 2]>,
     /// The authorizer behind them.
     decider: Decider,
     /// The request's deadline.
@@ -38,18 +38,18 @@ impl Activation {
     pub(in crate::admission) fn new(
         attributes: &Attributes<'_>,
         kind: &GroupVersionKind,
-        seen: &VersionedObjects<'_>,
+        objects: &VersionedObjects<'_>,
         authorizer: &Authorizer,
     ) -> Self {
         let decider = authorizer.decider();
         let value = |object: &Option<VersionedObject<'_>>| object.as_deref().map_or(Value::Null, from_json);
         Self {
-            object: value(&seen.object),
-            old: value(&seen.old),
+            object: value(&objects.object),
+            old: value(&objects.old),
             request: request(attributes, attributes.kind, kind),
             namespace: Value::Null,
             params: Value::Null,
-            access: Some(access::values(&decider, attributes)),
+            authorizer_vars: Some(access::values(&decider, attributes)),
             decider,
             deadline: attributes.context.deadline,
             interrupt: attributes.context.interrupt(),
@@ -83,14 +83,14 @@ impl Activation {
     }
 
     /// A copy without the authorizer, which message expressions may not use.
-    pub(in crate::admission) fn without_access(&self) -> Self {
-        Self { access: None, ..self.clone() }
+    pub(in crate::admission) fn without_authorizer(&self) -> Self {
+        Self { authorizer_vars: None, ..self.clone() }
     }
 
     /// Repeats an evaluation that uses these variables, or a copy of them, until no authorization webhook call is
     /// pending.
-    pub(in crate::admission) async fn settle<T>(&self, evaluate: impl FnMut() -> T) -> T {
-        self.decider.settle(self.deadline, evaluate).await
+    pub(in crate::admission) async fn resolve<T>(&self, evaluate: impl FnMut() -> T) -> T {
+        self.decider.resolve(self.deadline, evaluate).await
     }
 
     /// The cost limit for one expression, bounded by the request's deadline.
@@ -106,8 +106,8 @@ impl Activation {
             "request" => self.request.clone(),
             "namespaceObject" => self.namespace.clone(),
             "params" => self.params.clone(),
-            "authorizer" => self.access.as_ref()?[0].clone(),
-            "authorizer.requestResource" => self.access.as_ref()?[1].clone(),
+            "authorizer" => self.authorizer_vars.as_ref()?[0].clone(),
+            "authorizer.requestResource" => self.authorizer_vars.as_ref()?[1].clone(),
             _ => return None,
         })
     }

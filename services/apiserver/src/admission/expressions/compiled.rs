@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use trireme_cel::{Program, Type};
-use trireme_kinds::admission::Names;
+use trireme_kinds::admission::Environment;
 
 /// A compiled expression.
 #[derive(Debug)]
@@ -25,13 +25,13 @@ pub(in crate::admission) struct Variable {
 // === impl Compiled ===
 
 impl Compiled {
-    /// Compiles an expression whose result must have one of the `wanted` types, or any type if that is empty.
-    pub(in crate::admission) fn new(names: &Names, source: &str, wanted: &[Type]) -> Self {
-        Self::typed(names, source, wanted).0
+    /// Compiles an expression whose result must have one of the `expected` types, or any type if that is empty.
+    pub(in crate::admission) fn new(names: &Environment, source: &str, expected: &[Type]) -> Self {
+        Self::typed(names, source, expected).0
     }
 
-    fn typed(names: &Names, source: &str, wanted: &[Type]) -> (Self, Type) {
-        let expression = names.compile(source, wanted);
+    fn typed(names: &Environment, source: &str, expected: &[Type]) -> (Self, Type) {
+        let expression = names.compile(source, expected);
         let ty = expression.as_ref().map_or(Type::Dyn, |expression| expression.output().clone());
         (Self { source: source.to_owned(), program: expression.map(|expression| expression.program()) }, ty)
     }
@@ -40,15 +40,15 @@ impl Compiled {
 // === impl Variable ===
 
 impl Variable {
-    /// Compiles `variables`, each of which can refer to earlier ones. The returned `Names` includes them all.
-    pub(in crate::admission) fn list(variables: &Value, mut names: Names) -> (Arc<[Self]>, Names) {
-        let mut list = Vec::new();
+    /// Compiles `variables`, each of which can refer to earlier ones. The returned `Environment` includes them all.
+    pub(in crate::admission) fn compile_all(variables: &Value, mut names: Environment) -> (Arc<[Self]>, Environment) {
+        let mut compiled = Vec::new();
         for variable in variables.as_array().into_iter().flatten() {
             let text = |key: &str| variable[key].as_str().unwrap_or_default();
             let (expression, ty) = Compiled::typed(&names, text("expression"), &[]);
             names = names.with_variable(text("name"), ty);
-            list.push(Self { name: text("name").to_owned(), expression });
+            compiled.push(Self { name: text("name").to_owned(), expression });
         }
-        (list.into(), names)
+        (compiled.into(), names)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde_json::Value as Json;
 use trireme_cel::{Meter, Type, Value, limit};
-use trireme_kinds::admission::Names;
+use trireme_kinds::admission::Environment;
 use trireme_machinery::field;
 
 use super::{Activation, Compiled, Evaluator, Variable};
@@ -21,7 +21,7 @@ pub(in crate::admission) struct Conditions {
 
 impl Conditions {
     /// Reads `matchConditions`. `fail_open`: whether the `failurePolicy` is Ignore.
-    pub(in crate::admission) fn read(conditions: &Json, names: &Names, fail_open: bool) -> Self {
+    pub(in crate::admission) fn read(conditions: &Json, names: &Environment, fail_open: bool) -> Self {
         let conditions = conditions.as_array().into_iter().flatten();
         let compile = |condition: &Json| {
             Compiled::new(names, condition["expression"].as_str().unwrap_or_default(), &[Type::Bool])
@@ -36,7 +36,7 @@ impl Conditions {
 
     /// Whether all conditions are true. A false condition takes precedence over errors in others. Returns those errors
     /// unless they are ignored.
-    pub(in crate::admission) fn hold(
+    pub(in crate::admission) fn matches(
         &self,
         activation: &Activation,
         variables: &Arc<[Variable]>,
@@ -45,22 +45,22 @@ impl Conditions {
             return Ok(true);
         }
         let mut evaluator = Evaluator::new(activation.clone(), variables, Meter::new(limit::MATCH_CONDITIONS));
-        let mut failed = Vec::new();
+        let mut errors = Vec::new();
         for condition in &self.conditions {
             match evaluator.value(condition) {
                 Ok(Ok(Value::Bool(false))) => return Ok(false),
                 Ok(Ok(_)) => {}
-                Ok(Err(reason)) => failed.push(reason),
-                Err(spent) => {
-                    failed = vec![spent.to_string()];
+                Ok(Err(reason)) => errors.push(reason),
+                Err(exceeded) => {
+                    errors = vec![exceeded.to_string()];
                     break;
                 }
             }
         }
-        match failed.as_slice() {
+        match errors.as_slice() {
             [] => Ok(true),
             _ if self.fail_open => Ok(false),
-            failed => Err(field::aggregate(failed)),
+            errors => Err(field::aggregate(errors)),
         }
     }
 }

@@ -25,7 +25,7 @@ pub(in crate::admission) struct Evaluator {
 
 #[derive(Debug)]
 struct Shared {
-    given: Activation,
+    activation: Activation,
     variables: Arc<[Variable]>,
     /// The values of the variables that have been evaluated.
     values: Vec<OnceLock<Result<Value, Error>>>,
@@ -36,15 +36,15 @@ struct Shared {
 /// The names visible to one expression.
 struct Scope<'a> {
     shared: &'a Arc<Shared>,
-    computed: Computed,
+    variables: LazyVariables,
 }
 
 /// The value of `variables`. It may be stored in one of them, so it must not hold a strong reference to them.
 #[derive(Debug, Clone)]
-struct Computed {
+struct LazyVariables {
     shared: Weak<Shared>,
     /// How many variables are visible.
-    known: usize,
+    visible: usize,
     /// The nesting depth of this evaluation.
     depth: usize,
 }
@@ -55,13 +55,12 @@ impl Evaluator {
     /// Starts with no variable evaluated.
     pub(in crate::admission) fn new(activation: Activation, variables: &Arc<[Variable]>, budget: Meter) -> Self {
         let values = variables.iter().map(|_| OnceLock::new()).collect();
-        let shared =
-            Shared { given: activation, variables: variables.clone(), values, uncharged_cost: AtomicU64::new(0) };
+        let shared = Shared { activation, variables: variables.clone(), values, uncharged_cost: AtomicU64::new(0) };
         Self { shared: Arc::new(shared), budget }
     }
 
     /// Continues with new inputs and the remaining budget.
-    pub(in crate::admission) fn again(self, activation: Activation) -> Self {
+    pub(in crate::admission) fn with_activation(self, activation: Activation) -> Self {
         Self::new(activation, &self.shared.variables, self.budget)
     }
 
@@ -74,7 +73,7 @@ impl Evaluator {
             Ok(program) => program,
             Err(reason) => return Ok(Err(format!("compilation error: {reason}"))),
         };
-        let mut meter = self.shared.given.meter();
+        let mut meter = self.shared.activation.meter();
         let result = program.evaluate(&self.shared.scope(self.shared.variables.len(), 0), &mut meter);
         let cost = meter.spent().saturating_add(self.shared.uncharged_cost.swap(0, Ordering::Relaxed));
         self.budget.charge(cost).map_err(|_| BudgetExceeded)?;
@@ -85,8 +84,8 @@ impl Evaluator {
 // === impl Shared ===
 
 impl Shared {
-    fn scope(self: &Arc<Self>, known: usize, depth: usize) -> Scope<'_> {
-        Scope { shared: self, computed: Computed { shared: Arc::downgrade(self), known, depth } }
+    fn scope(self: &Arc<Self>, visible: usize, depth: usize) -> Scope<'_> {
+        Scope { shared: self, variables: LazyVariables { shared: Arc::downgrade(self), visible, depth } }
     }
 
     /// The value of the variable at index `index`.
@@ -102,30 +101,30 @@ impl Shared {
             // An error in a variable that is never used is ignored.
             (0..index).for_each(|earlier| drop(self.variable(earlier, depth + 1)));
         }
-        let failed = |how: &str, reason: &dyn std::fmt::Display| {
-            Error::evaluate(format!("composited variable {} fails to {how}: {reason}", quote(&variable.name)))
+        let failure = |action: &str, reason: &dyn std::fmt::Display| {
+            Error::evaluate(format!("composited variable {} fails to {action}: {reason}", quote(&variable.name)))
         };
-        let program = variable.expression.program.as_ref().map_err(|reason| failed("compile", reason))?;
-        let mut meter = self.given.meter();
+        let program = variable.expression.program.as_ref().map_err(|reason| failure("compile", reason))?;
+        let mut meter = self.activation.meter();
         let value = program.evaluate(&self.scope(index, depth + 1), &mut meter);
         self.uncharged_cost.fetch_add(meter.spent(), Ordering::Relaxed);
-        value.map_err(|error| failed("evaluate", &error))
+        value.map_err(|error| failure("evaluate", &error))
     }
 }
 
 impl Variables for Scope<'_> {
     fn get(&self, name: &str) -> Option<Value> {
         match name {
-            "variables" => Some(Value::Fields(Arc::new(self.computed.clone()))),
-            name => self.shared.given.value(name),
+            "variables" => Some(Value::Fields(Arc::new(self.variables.clone()))),
+            name => self.shared.activation.value(name),
         }
     }
 }
 
-impl Fields for Computed {
+impl Fields for LazyVariables {
     fn get(&self, field: &str, _: &mut Meter) -> Option<Result<Value, Error>> {
         let shared = self.shared.upgrade()?;
-        let index = shared.variables.get(..self.known)?.iter().rposition(|variable| variable.name == field)?;
+        let index = shared.variables.get(..self.visible)?.iter().rposition(|variable| variable.name == field)?;
         Some(shared.variable(index, self.depth))
     }
 }

@@ -2,22 +2,22 @@ use std::sync::Arc;
 
 use serde_json::json;
 use trireme_cel::{Meter, Type, Value, limit};
-use trireme_kinds::admission::Names;
+use trireme_kinds::admission::Environment;
 
 use super::*;
 use crate::admission::testing::{FakeStore, Write, authorizer};
 use crate::admission::versioned::{VersionedObject, VersionedObjects};
-use crate::auth::authorizer::{Link, Member};
-use crate::auth::configuration::{ConnectionInfo, Hook};
+use crate::auth::authorizer::{Mode, NamedAuthorizer};
+use crate::auth::configuration::{ConnectionInfo, WebhookConfiguration};
 use crate::auth::testing::Objects;
 use crate::auth::webhook::Webhook;
 use crate::contract::UserInfo;
 use crate::webhooks::Clients;
-use crate::webhooks::testing::Loopback;
+use crate::webhooks::testing::TestWebhook;
 
 /// The expression variables for a write.
 fn activation_of(write: &mut Write) -> Activation {
-    let store = FakeStore::seen(vec![
+    let store = FakeStore::cached(vec![
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "look"},
             "rules": [{"apiGroups": [""], "resources": ["endpoints"], "verbs": ["create"]}]}),
         json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRoleBinding", "metadata": {"name": "look"},
@@ -25,8 +25,8 @@ fn activation_of(write: &mut Write) -> Activation {
             "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "alice"}]}),
     ]);
     let attributes = write.attributes();
-    let seen = VersionedObjects { object: Some(VersionedObject::Own(attributes.object())), old: None };
-    Activation::new(&attributes, &attributes.gvk(), &seen, &authorizer(&store))
+    let objects = VersionedObjects { object: Some(VersionedObject::Original(attributes.object())), old: None };
+    Activation::new(&attributes, &attributes.gvk(), &objects, &authorizer(&store))
 }
 
 fn endpoints() -> Write {
@@ -37,9 +37,10 @@ fn endpoints() -> Write {
 
 /// Evaluates an expression with the variable `x` and this cost budget.
 fn run(variable: &str, expression: &str, budget: u64) -> Result<Value, String> {
-    let (variables, names) = Variable::list(&json!([{"name": "x", "expression": variable}]), Names::new(false));
+    let (variables, names) =
+        Variable::compile_all(&json!([{"name": "x", "expression": variable}]), Environment::new(false));
     let mut evaluator = Evaluator::new(activation_of(&mut endpoints()), &variables, Meter::new(budget));
-    evaluator.value(&Compiled::new(&names, expression, &[Type::Bool])).map_err(|spent| spent.to_string())?
+    evaluator.value(&Compiled::new(&names, expression, &[Type::Bool])).map_err(|exceeded| exceeded.to_string())?
 }
 
 /// The cases of upstream's `TestCompositedPolicies`, with their costs.
@@ -56,7 +57,7 @@ fn variables_are_lazy_and_charged_once() {
         let value = run(variable, expression, budget);
         assert!(matches!(value, Ok(Value::Bool(true))), "{expression}: {value:?}");
     }
-    let spent = "validation failed due to running out of cost budget, no further validation rules will be run";
+    let budget_error = "validation failed due to running out of cost budget, no further validation rules will be run";
     for (variable, expression, budget, reason) in [
         (
             "1 == '1'",
@@ -70,8 +71,8 @@ fn variables_are_lazy_and_charged_once() {
             limit::REQUEST,
             "composited variable \"x\" fails to evaluate: index out of bounds: 114514",
         ),
-        (name, "variables.x == 'endpoints1'", 4, spent),
-        ("'abc 123 def 123'.split(' ')", "size(variables.x) > 0", 5, spent),
+        (name, "variables.x == 'endpoints1'", 4, budget_error),
+        ("'abc 123 def 123'.split(' ')", "size(variables.x) > 0", 5, budget_error),
         (
             "[1, 2]",
             "variables.x['a'] == 'b'",
@@ -90,7 +91,7 @@ fn evaluates_long_variable_chains() {
         0 => json!({"name": "v0", "expression": "1"}),
         n => json!({"name": format!("v{n}"), "expression": format!("variables.v{} + 1", n - 1)}),
     };
-    let (variables, names) = Variable::list(&(0..1000).map(variable).collect(), Names::new(false));
+    let (variables, names) = Variable::compile_all(&(0..1000).map(variable).collect(), Environment::new(false));
     let mut evaluator = Evaluator::new(activation_of(&mut endpoints()), &variables, Meter::new(limit::REQUEST));
     let value = evaluator.value(&Compiled::new(&names, "variables.v999 == 1000", &[Type::Bool]));
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
@@ -100,21 +101,21 @@ fn evaluates_long_variable_chains() {
 #[test]
 fn conditions_skip_or_fail() {
     let activation = activation_of(&mut endpoints());
-    let held = |expressions: &[&str], fail_open: bool| {
+    let evaluate = |expressions: &[&str], fail_open: bool| {
         let conditions = expressions.iter().map(|text| json!({"name": "c", "expression": text})).collect();
-        let conditions = Conditions::read(&conditions, &Names::new(false).with_authorizer(), fail_open);
-        conditions.hold(&activation, &Arc::default())
+        let conditions = Conditions::read(&conditions, &Environment::new(false).with_authorizer(), fail_open);
+        conditions.matches(&activation, &Arc::default())
     };
-    let wrong = "object.nope == 1";
-    assert_eq!(held(&[], false), Ok(true));
-    assert_eq!(held(&["true", "request.operation == 'CREATE'"], false), Ok(true));
-    assert_eq!(held(&["true", wrong, "false", wrong], false), Ok(false));
-    assert_eq!(held(&["true", wrong], true), Ok(false));
+    let failing = "object.nope == 1";
+    assert_eq!(evaluate(&[], false), Ok(true));
+    assert_eq!(evaluate(&["true", "request.operation == 'CREATE'"], false), Ok(true));
+    assert_eq!(evaluate(&["true", failing, "false", failing], false), Ok(false));
+    assert_eq!(evaluate(&["true", failing], true), Ok(false));
     let reason = "expression 'object.nope == 1' resulted in error: no such key: nope";
-    assert_eq!(held(&["true", wrong, wrong], false), Err(reason.to_owned()));
+    assert_eq!(evaluate(&["true", failing, failing], false), Err(reason.to_owned()));
     let other = "object.none == 1";
     let reported = format!("[{reason}, expression 'object.none == 1' resulted in error: no such key: none]");
-    assert_eq!(held(&[wrong, other], false), Err(reported));
+    assert_eq!(evaluate(&[failing, other], false), Err(reported));
 }
 
 /// The authorizer checks of upstream's `TestCondition`.
@@ -123,7 +124,7 @@ fn authorizer_checks_the_caller() {
     let mut write = endpoints();
     write.context.user = UserInfo::new("alice", &[]);
     let activation = activation_of(&mut write);
-    let names = Names::new(false).with_authorizer();
+    let names = Environment::new(false).with_authorizer();
     for (expression, expected) in [
         ("authorizer.group('').resource('endpoints').check('create').allowed()", true),
         ("authorizer.group('').resource('endpoints').check('create').errored()", false),
@@ -142,21 +143,21 @@ fn authorizer_checks_the_caller() {
 /// An expression cannot block, so it is evaluated again once the webhook has responded.
 #[tokio::test]
 async fn authorizer_checks_reach_the_webhook() {
-    let server = Loopback::start(|review| {
+    let server = TestWebhook::start(|review| {
         let verb = &review["spec"]["resourceAttributes"]["verb"];
         (200, json!({"status": {"allowed": verb == "list"}}))
     })
     .await;
-    let location = ConnectionInfo { kube_config_file: Some(server.kubeconfig()), ..ConnectionInfo::default() };
-    let hook = Hook {
+    let connection_info = ConnectionInfo { kube_config_file: Some(server.kubeconfig()), ..ConnectionInfo::default() };
+    let hook = WebhookConfiguration {
         timeout: std::time::Duration::from_secs(30).into(),
         subject_access_review_version: "v1".to_owned(),
-        connection_info: location,
-        ..Hook::default()
+        connection_info,
+        ..WebhookConfiguration::default()
     };
-    let webhook = Webhook::new("judge", &hook, &Clients::new(Objects::of(Vec::new()))).unwrap();
-    let authorizer = authorizer(&FakeStore::seen(vec![]));
-    authorizer.replace(vec![Link { name: "judge".to_owned(), member: Member::Webhook(Arc::new(webhook)) }]);
+    let webhook = Webhook::new("judge", &hook, &Clients::new(Objects::new(Vec::new()))).unwrap();
+    let authorizer = authorizer(&FakeStore::cached(vec![]));
+    authorizer.replace(vec![NamedAuthorizer { name: "judge".to_owned(), mode: Mode::Webhook(Arc::new(webhook)) }]);
     let mut write = endpoints();
     write.context.user = UserInfo::new("alice", &[]);
     let attributes = write.attributes();
@@ -164,9 +165,9 @@ async fn authorizer_checks_reach_the_webhook() {
         Activation::new(&attributes, &attributes.gvk(), &VersionedObjects { object: None, old: None }, &authorizer);
     let check = |verb: &str| format!("authorizer.requestResource.check('{verb}').allowed()");
     let either = format!("{} || {}", check("get"), check("list"));
-    let either = Compiled::new(&Names::new(false).with_authorizer(), &either, &[Type::Bool]);
+    let either = Compiled::new(&Environment::new(false).with_authorizer(), &either, &[Type::Bool]);
     let evaluate = || Evaluator::new(activation.clone(), &Arc::default(), Meter::new(limit::REQUEST)).value(&either);
-    let value = activation.settle(evaluate).await;
+    let value = activation.resolve(evaluate).await;
     assert!(matches!(value, Ok(Ok(Value::Bool(true)))), "{value:?}");
     assert_eq!(server.received().len(), 2);
 }
@@ -177,7 +178,7 @@ fn nothing_is_evaluated_after_the_deadline() {
     let mut write = endpoints();
     write.context.deadline = tokio::time::Instant::now();
     let mut evaluator = Evaluator::new(activation_of(&mut write), &Arc::default(), Meter::new(limit::REQUEST));
-    let value = evaluator.value(&Compiled::new(&Names::new(false), "true", &[Type::Bool])).unwrap();
+    let value = evaluator.value(&Compiled::new(&Environment::new(false), "true", &[Type::Bool])).unwrap();
     let reason = "expression 'true' resulted in error: operation interrupted: context deadline exceeded";
     assert_eq!(value.unwrap_err(), reason);
 }

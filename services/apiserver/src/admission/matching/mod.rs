@@ -1,7 +1,7 @@
 //! Selects the writes that a webhook, a policy or a binding applies to.
 //!
-//! A write matches if a rule covers its resource (or, with `matchPolicy: Equivalent`, another group or version of the same
-//! objects), no exclusion rule does, and its namespace and object match the label selectors.
+//! A write matches if a rule covers its resource (or, with `matchPolicy: Equivalent`, another group or version of the
+//! same objects), no exclusion rule does, and its namespace and object match the label selectors.
 
 mod rule;
 
@@ -22,7 +22,7 @@ use crate::input::bodies;
 pub(crate) use rule::Rule;
 
 /// The resources that configure admission. They are exempt, so that a broken configuration can always be fixed.
-const CONFIGURATION: [&str; 6] = [
+const EXEMPT_RESOURCES: [&str; 6] = [
     "mutatingadmissionpolicies",
     "mutatingadmissionpolicybindings",
     "mutatingwebhookconfigurations",
@@ -37,7 +37,7 @@ const CONFIGURATION: [&str; 6] = [
 pub(crate) fn is_exempt(attributes: &Attributes<'_>) -> bool {
     let kind = attributes.kind;
     match kind.group.as_str() {
-        "admissionregistration.k8s.io" => CONFIGURATION.contains(&kind.plural.as_str()),
+        "admissionregistration.k8s.io" => EXEMPT_RESOURCES.contains(&kind.plural.as_str()),
         "authentication.k8s.io" | "authorization.k8s.io" => kind.storage.is_empty(),
         _ => false,
     }
@@ -49,7 +49,7 @@ pub(crate) struct Criteria {
     rules: Vec<Rule>,
     excluded: Vec<Rule>,
     /// Whether an empty rule list matches every resource.
-    all_without_rules: bool,
+    empty_matches_all: bool,
     /// Whether equivalent resources (other groups or versions of the same resource) match too.
     equivalent: bool,
     namespaces: Selector,
@@ -70,8 +70,8 @@ pub(crate) struct Matched {
 impl Matched {
     /// The kind used to decode the object, which is the subresource's own kind if it has one.
     #[must_use]
-    pub(crate) fn body(&self, kinds: &Registry) -> Option<Arc<Kind>> {
-        if self.gvk == self.kind.gvk() { Some(self.kind.clone()) } else { bodies::of(kinds, &self.gvk) }
+    pub(crate) fn body_kind(&self, kinds: &Registry) -> Option<Arc<Kind>> {
+        if self.gvk == self.kind.gvk() { Some(self.kind.clone()) } else { bodies::find_kind(kinds, &self.gvk) }
     }
 }
 
@@ -79,24 +79,24 @@ impl Matched {
 
 impl Criteria {
     /// The criteria of a webhook.
-    pub(crate) fn of_webhook(webhook: &Value) -> Result<Self, Error> {
+    pub(crate) fn from_webhook(webhook: &Value) -> Result<Self, Error> {
         Self::read(webhook, "rules", false)
     }
 
     /// The criteria of a policy or binding (`MatchResources`).
-    pub(crate) fn of_policy(resources: &Value) -> Result<Self, Error> {
+    pub(crate) fn from_policy(resources: &Value) -> Result<Self, Error> {
         Self::read(resources, "resourceRules", true)
     }
 
-    fn read(value: &Value, rules: &str, all_without_rules: bool) -> Result<Self, Error> {
+    fn read(value: &Value, rules: &str, empty_matches_all: bool) -> Result<Self, Error> {
         let selector = |key: &str| match &value[key] {
             Value::Null => Ok(Selector::everything()),
             selector => Selector::from_label_selector(selector),
         };
         Ok(Self {
-            rules: Rule::list(&value[rules]),
-            excluded: Rule::list(&value["excludeResourceRules"]),
-            all_without_rules,
+            rules: Rule::parse_list(&value[rules]),
+            excluded: Rule::parse_list(&value["excludeResourceRules"]),
+            empty_matches_all,
             equivalent: value["matchPolicy"] == "Equivalent",
             namespaces: selector("namespaceSelector")?,
             objects: selector("objectSelector")?,
@@ -108,7 +108,7 @@ impl Criteria {
         if self.find(&self.excluded, attributes, kinds).is_some() {
             return None;
         }
-        if self.rules.is_empty() && self.all_without_rules {
+        if self.rules.is_empty() && self.empty_matches_all {
             return Some(attributes.kind.clone());
         }
         self.find(&self.rules, attributes, kinds)
@@ -176,8 +176,8 @@ impl Matcher {
         if selector.is_empty() || (attributes.namespace.is_empty() && !is_namespace) {
             return Ok(true);
         }
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
-        if is_namespace && writes && attributes.subresource.is_empty() {
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
+        if is_namespace && is_write && attributes.subresource.is_empty() {
             // Use the Namespace's new labels, which the cache cannot have yet.
             return Ok(selector.matches(&meta::labels(attributes.object())));
         }

@@ -31,7 +31,7 @@ enum Scope {
 
 impl Rule {
     /// Parses a list of rules.
-    pub(super) fn list(rules: &Value) -> Vec<Self> {
+    pub(super) fn parse_list(rules: &Value) -> Vec<Self> {
         rules.as_array().into_iter().flatten().map(Self::read).collect()
     }
 
@@ -56,10 +56,10 @@ impl Rule {
         let name = attributes.object_name();
         self.has_scope(attributes)
             && self.has_operation(attributes.operation)
-            && any(&self.groups, &kind.group)
-            && any(&self.versions, &kind.version)
-            && self.resources.iter().any(|resource| names(resource, &kind.plural, attributes.subresource))
-            && (self.names.is_empty() || self.names.iter().any(|known| known == name))
+            && contains_or_wildcard(&self.groups, &kind.group)
+            && contains_or_wildcard(&self.versions, &kind.version)
+            && self.resources.iter().any(|resource| matches_resource(resource, &kind.plural, attributes.subresource))
+            && (self.names.is_empty() || self.names.iter().any(|allowed| allowed == name))
     }
 
     fn has_scope(&self, attributes: &Attributes<'_>) -> bool {
@@ -72,16 +72,16 @@ impl Rule {
     }
 
     fn has_operation(&self, operation: Operation) -> bool {
-        any(&self.operations, operation.as_str())
+        contains_or_wildcard(&self.operations, operation.as_str())
     }
 }
 
-fn any(known: &[String], requested: &str) -> bool {
-    known.iter().any(|known| known == "*" || known == requested)
+fn contains_or_wildcard(patterns: &[String], requested: &str) -> bool {
+    patterns.iter().any(|pattern| pattern == "*" || pattern == requested)
 }
 
 /// Whether a pattern such as `pods/exec` matches a resource and subresource.
-fn names(rule: &str, resource: &str, subresource: &str) -> bool {
+fn matches_resource(rule: &str, resource: &str, subresource: &str) -> bool {
     let (rule_resource, rule_subresource) = rule.split_once('/').unwrap_or((rule, ""));
     (rule_resource == "*" || rule_resource == resource) && (rule_subresource == "*" || rule_subresource == subresource)
 }
@@ -93,15 +93,15 @@ mod tests {
     /// The examples in the documentation of `RuleWithOperations`.
     #[test]
     fn distinguishes_resources_from_subresources() {
-        let reported = |rule: &str| {
+        let matched = |rule: &str| {
             [("pods", ""), ("pods", "log"), ("services", ""), ("services", "status")]
-                .map(|(resource, subresource)| names(rule, resource, subresource))
+                .map(|(resource, subresource)| matches_resource(rule, resource, subresource))
         };
-        assert_eq!(reported("pods"), [true, false, false, false]);
-        assert_eq!(reported("pods/log"), [false, true, false, false]);
-        assert_eq!(reported("*"), [true, false, true, false]);
-        assert_eq!(reported("pods/*"), [true, true, false, false]);
-        assert_eq!(reported("*/status"), [false, false, false, true]);
-        assert_eq!(reported("*/*"), [true; 4]);
+        assert_eq!(matched("pods"), [true, false, false, false]);
+        assert_eq!(matched("pods/log"), [false, true, false, false]);
+        assert_eq!(matched("*"), [true, false, true, false]);
+        assert_eq!(matched("pods/*"), [true, true, false, false]);
+        assert_eq!(matched("*/status"), [false, false, false, true]);
+        assert_eq!(matched("*/*"), [true; 4]);
     }
 }

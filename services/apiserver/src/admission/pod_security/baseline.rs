@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use trireme_machinery::go;
 
-use super::messages::{bad_field, containers, named, plural, quoted, setters, text};
+use super::messages::{bad_field, container_names, containers, plural, quoted, setters, text};
 use super::standard::{Pod, Violation};
 use crate::pod::{self, items};
 
@@ -35,7 +35,7 @@ pub(super) fn app_armor(pod: &Pod<'_>) -> Option<Violation> {
     Violation::new(reason, detail)
 }
 
-const CAPABILITIES: [&str; 13] = [
+const ALLOWED_CAPABILITIES: [&str; 13] = [
     "AUDIT_WRITE",
     "CHOWN",
     "DAC_OVERRIDE",
@@ -53,9 +53,9 @@ const CAPABILITIES: [&str; 13] = [
 
 pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
     let mut bad = BTreeSet::new();
-    let names = named(pod.spec, |container| {
+    let names = container_names(pod.spec, |container| {
         let added = items(&container["securityContext"]["capabilities"]["add"]).filter_map(Value::as_str);
-        let forbidden: Vec<&str> = added.filter(|capability| !CAPABILITIES.contains(capability)).collect();
+        let forbidden: Vec<&str> = added.filter(|capability| !ALLOWED_CAPABILITIES.contains(capability)).collect();
         bad.extend(forbidden.iter().copied());
         !forbidden.is_empty()
     });
@@ -68,8 +68,8 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
 
 pub(super) fn host_namespaces(pod: &Pod<'_>) -> Option<Violation> {
     let fields = ["hostNetwork", "hostPID", "hostIPC"];
-    let set: Vec<String> = fields.iter().filter(|f| pod.spec[**f] == true).map(|f| format!("{f}=true")).collect();
-    if set.is_empty() { None } else { Violation::new("host namespaces", set.join(", ")) }
+    let enabled: Vec<String> = fields.iter().filter(|f| pod.spec[**f] == true).map(|f| format!("{f}=true")).collect();
+    if enabled.is_empty() { None } else { Violation::new("host namespaces", enabled.join(", ")) }
 }
 
 pub(super) fn host_path(pod: &Pod<'_>) -> Option<Violation> {
@@ -83,19 +83,19 @@ pub(super) fn host_path(pod: &Pod<'_>) -> Option<Violation> {
 
 pub(super) fn host_ports(pod: &Pod<'_>) -> Option<Violation> {
     let mut ports = BTreeSet::new();
-    let names = named(pod.spec, |container| {
+    let names = container_names(pod.spec, |container| {
         let used = items(&container["ports"]).filter_map(|port| port["hostPort"].as_i64()).filter(|port| *port != 0);
         let used: Vec<String> = used.map(|port| port.to_string()).collect();
-        let any = !used.is_empty();
+        let has_ports = !used.is_empty();
         ports.extend(used);
-        any
+        has_ports
     });
     if names.is_empty() {
         return None;
     }
-    let (uses, what) = (plural(names.len(), "uses", "use"), plural(ports.len(), "hostPort", "hostPorts"));
+    let (uses, noun) = (plural(names.len(), "uses", "use"), plural(ports.len(), "hostPort", "hostPorts"));
     let ports: Vec<String> = ports.into_iter().collect();
-    Violation::new("hostPort", format!("{} {uses} {what} {}", containers(&names), ports.join(", ")))
+    Violation::new("hostPort", format!("{} {uses} {noun} {}", containers(&names), ports.join(", ")))
 }
 
 pub(super) fn host_probes(pod: &Pod<'_>) -> Option<Violation> {
@@ -103,7 +103,7 @@ pub(super) fn host_probes(pod: &Pod<'_>) -> Option<Violation> {
         return None;
     }
     let mut hosts = BTreeSet::new();
-    let mut names: Vec<&str> = named(pod.spec, |container| {
+    let mut names: Vec<&str> = container_names(pod.spec, |container| {
         let lifecycle = &container["lifecycle"];
         let handlers = [
             &container["livenessProbe"],
@@ -112,23 +112,24 @@ pub(super) fn host_probes(pod: &Pod<'_>) -> Option<Violation> {
             &lifecycle["postStart"],
             &lifecycle["preStop"],
         ];
-        let set = handlers.iter().flat_map(|handler| [&handler["httpGet"]["host"], &handler["tcpSocket"]["host"]]);
-        let set: Vec<&str> = set.filter_map(Value::as_str).filter(|host| !host.is_empty()).collect();
-        hosts.extend(set.iter().copied());
-        !set.is_empty()
+        let probe_hosts =
+            handlers.iter().flat_map(|handler| [&handler["httpGet"]["host"], &handler["tcpSocket"]["host"]]);
+        let probe_hosts: Vec<&str> = probe_hosts.filter_map(Value::as_str).filter(|host| !host.is_empty()).collect();
+        hosts.extend(probe_hosts.iter().copied());
+        !probe_hosts.is_empty()
     });
     if names.is_empty() {
         return None;
     }
     names.sort_unstable();
     names.dedup();
-    let what = plural(hosts.len(), "probe or lifecycle host", "probe or lifecycle hosts");
-    let detail = format!("{} {} {what} {}", containers(&names), plural(names.len(), "uses", "use"), quoted(hosts));
+    let noun = plural(hosts.len(), "probe or lifecycle host", "probe or lifecycle hosts");
+    let detail = format!("{} {} {noun} {}", containers(&names), plural(names.len(), "uses", "use"), quoted(hosts));
     Violation::new("probe or lifecycle host", detail)
 }
 
 pub(super) fn privileged(pod: &Pod<'_>) -> Option<Violation> {
-    let names = named(pod.spec, |container| container["securityContext"]["privileged"] == true);
+    let names = container_names(pod.spec, |container| container["securityContext"]["privileged"] == true);
     if names.is_empty() {
         return None;
     }
@@ -136,12 +137,12 @@ pub(super) fn privileged(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn proc_mount(pod: &Pod<'_>) -> Option<Violation> {
-    if pod.since(35) && pod.has_own_users() { None } else { any_proc_mount(pod) }
+    if pod.since(35) && pod.uses_user_namespace() { None } else { non_default_proc_mount(pod) }
 }
 
-pub(super) fn any_proc_mount(pod: &Pod<'_>) -> Option<Violation> {
+pub(super) fn non_default_proc_mount(pod: &Pod<'_>) -> Option<Violation> {
     let mut types = BTreeSet::new();
-    let names = named(pod.spec, |container| match container["securityContext"]["procMount"].as_str() {
+    let names = container_names(pod.spec, |container| match container["securityContext"]["procMount"].as_str() {
         None | Some("Default") => false,
         Some(other) => {
             types.insert(other);
@@ -159,8 +160,8 @@ pub(super) fn any_proc_mount(pod: &Pod<'_>) -> Option<Violation> {
 
 pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
     let (mut types, mut user, mut role) = (BTreeSet::new(), false, false);
-    let mut bad = |holder: &Value| {
-        let options = &holder["securityContext"]["seLinuxOptions"];
+    let mut is_forbidden = |object: &Value| {
+        let options = &object["securityContext"]["seLinuxOptions"];
         if !options.is_object() {
             return false;
         }
@@ -175,27 +176,27 @@ pub(super) fn se_linux(pod: &Pod<'_>) -> Option<Violation> {
         role |= has_role;
         !allowed || has_user || has_role
     };
-    let on_pod = bad(pod.spec);
-    let names = named(pod.spec, &mut bad);
+    let on_pod = is_forbidden(pod.spec);
+    let names = container_names(pod.spec, &mut is_forbidden);
     let subjects = setters(on_pod, &names)?;
-    let mut what = Vec::new();
+    let mut details = Vec::new();
     if !types.is_empty() {
-        what.push(format!("{} {}", plural(types.len(), "type", "types"), quoted(types)));
+        details.push(format!("{} {}", plural(types.len(), "type", "types"), quoted(types)));
     }
     if user {
-        what.push("user may not be set".to_owned());
+        details.push("user may not be set".to_owned());
     }
     if role {
-        what.push("role may not be set".to_owned());
+        details.push("role may not be set".to_owned());
     }
     Violation::new(
         "seLinuxOptions",
-        format!("{subjects} set forbidden securityContext.seLinuxOptions: {}", what.join("; ")),
+        format!("{subjects} set forbidden securityContext.seLinuxOptions: {}", details.join("; ")),
     )
 }
 
 /// Whether a seccomp profile confines the container.
-pub(super) fn confines(value: &Value) -> bool {
+pub(super) fn is_confined(value: &Value) -> bool {
     matches!(value.as_str(), Some("RuntimeDefault" | "Localhost"))
 }
 
@@ -203,7 +204,7 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
     if !pod.since(19) {
         return seccomp_annotations(pod);
     }
-    let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", confines, text);
+    let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", is_confined, text);
     let subjects = setters(on_pod, &names)?;
     Violation::new(
         "seccompProfile",
@@ -212,13 +213,14 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 fn seccomp_annotations(pod: &Pod<'_>) -> Option<Violation> {
-    let own = |key: &str| key.strip_prefix("container.seccomp.security.alpha.kubernetes.io/").map(str::to_owned);
-    let names = named(pod.spec, |_| true);
+    let container_name =
+        |key: &str| key.strip_prefix("container.seccomp.security.alpha.kubernetes.io/").map(str::to_owned);
+    let names = container_names(pod.spec, |_| true);
     let annotations = pod.meta["annotations"].as_object().into_iter().flatten();
     let bad: BTreeSet<String> = annotations
         .filter(|(key, _)| {
             key.as_str() == "seccomp.security.alpha.kubernetes.io/pod"
-                || own(key).is_some_and(|n| names.contains(&n.as_str()))
+                || container_name(key).is_some_and(|n| names.contains(&n.as_str()))
         })
         .filter_map(|(key, value)| Some((key, value.as_str()?)))
         .filter(|(_, value)| {
@@ -229,13 +231,13 @@ fn seccomp_annotations(pod: &Pod<'_>) -> Option<Violation> {
     if bad.is_empty() {
         return None;
     }
-    let what = plural(bad.len(), "annotation", "annotations");
+    let noun = plural(bad.len(), "annotation", "annotations");
     let bad: Vec<String> = bad.into_iter().collect();
-    Violation::new("seccompProfile", format!("forbidden {what} {}", bad.join(", ")))
+    Violation::new("seccompProfile", format!("forbidden {noun} {}", bad.join(", ")))
 }
 
 /// Sysctls that are isolated to a Pod, with the version that first allowed them.
-const SYSCTLS: [(&str, u32); 14] = [
+const SAFE_SYSCTLS: [(&str, u32); 14] = [
     ("kernel.shm_rmid_forced", 0),
     ("net.ipv4.ip_local_port_range", 0),
     ("net.ipv4.tcp_syncookies", 0),
@@ -253,14 +255,14 @@ const SYSCTLS: [(&str, u32); 14] = [
 ];
 
 pub(super) fn sysctls(pod: &Pod<'_>) -> Option<Violation> {
-    let allowed = |name: &str| SYSCTLS.iter().any(|(known, since)| *known == name && pod.since(*since));
+    let allowed = |name: &str| SAFE_SYSCTLS.iter().any(|(sysctl, since)| *sysctl == name && pod.since(*since));
     let names = items(&pod.spec["securityContext"]["sysctls"]).map(|sysctl| pod::text(sysctl, "name"));
     let bad: Vec<&str> = names.filter(|name| !allowed(name)).collect();
     if bad.is_empty() { None } else { Violation::new("forbidden sysctls", bad.join(", ")) }
 }
 
 pub(super) fn windows_host_process(pod: &Pod<'_>) -> Option<Violation> {
-    let set = |holder: &Value| holder["securityContext"]["windowsOptions"]["hostProcess"] == true;
-    let subjects = setters(set(pod.spec), &named(pod.spec, set))?;
+    let is_host_process = |object: &Value| object["securityContext"]["windowsOptions"]["hostProcess"] == true;
+    let subjects = setters(is_host_process(pod.spec), &container_names(pod.spec, is_host_process))?;
     Violation::new("hostProcess", format!("{subjects} must not set securityContext.windowsOptions.hostProcess=true"))
 }

@@ -15,7 +15,7 @@ use crate::contract::Stored;
 const MAX_PODS: usize = 3000;
 const TIME_LIMIT: Duration = Duration::from_secs(1);
 /// Yield to other tasks after this many Pods.
-const YIELD_EVERY: usize = 64;
+const YIELD_INTERVAL: usize = 64;
 
 /// The warnings about a namespace's `pods`, which are sorted by name, for a request that expires at `deadline`.
 pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Stored>], deadline: Instant) -> Vec<String> {
@@ -34,15 +34,15 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
         if Instant::now() >= until {
             break;
         }
-        if checked.is_multiple_of(YIELD_EVERY) {
+        if checked.is_multiple_of(YIELD_INTERVAL) {
             yield_now().await;
         }
     }
     let mut warnings = Vec::new();
     if checked < pods.len() {
-        let all = pods.len();
+        let total = pods.len();
         warnings.push(format!(
-            "new PodSecurity enforce level only checked against the first {checked} of {all} existing pods"
+            "new PodSecurity enforce level only checked against the first {checked} of {total} existing pods"
         ));
     }
     if !found.is_empty() {
@@ -56,8 +56,8 @@ pub(super) async fn warnings(policy: &Policy, namespace: &str, pods: &[Arc<Store
         2 => format!("{first} (and 1 other pod): {reasons}"),
         _ => format!("{first} (and {} other pods): {reasons}", count - 1),
     };
-    let mut reported: Vec<String> = found.into_iter().map(format_warning).collect();
-    reported.sort();
-    warnings.extend(reported);
+    let mut pod_warnings: Vec<String> = found.into_iter().map(format_warning).collect();
+    pod_warnings.sort();
+    warnings.extend(pod_warnings);
     warnings
 }

@@ -13,8 +13,8 @@ pub(super) fn quoted<S: AsRef<str>>(items: impl IntoIterator<Item = S>) -> Strin
 }
 
 /// Picks the singular or plural form.
-pub(super) fn plural(count: usize, one: &'static str, more: &'static str) -> &'static str {
-    if count == 1 { one } else { more }
+pub(super) fn plural(count: usize, singular: &'static str, plural: &'static str) -> &'static str {
+    if count == 1 { singular } else { plural }
 }
 
 /// `container "a"` or `containers "a", "b"`.
@@ -35,9 +35,9 @@ pub(super) fn setters(pod: bool, names: &[&str]) -> Option<String> {
 }
 
 /// The names of the containers that match a predicate.
-pub(super) fn named<'a>(spec: &'a Value, mut wanted: impl FnMut(&'a Value) -> bool) -> Vec<&'a str> {
+pub(super) fn container_names<'a>(spec: &'a Value, mut predicate: impl FnMut(&'a Value) -> bool) -> Vec<&'a str> {
     pod::containers(spec)
-        .filter(|(_, container)| wanted(container))
+        .filter(|(_, container)| predicate(container))
         .map(|(_, container)| pod::text(container, "name"))
         .collect()
 }
@@ -47,22 +47,22 @@ pub(super) fn bad_field<'a>(
     spec: &'a Value,
     pointer: &str,
     allowed: impl Fn(&Value) -> bool,
-    show: impl Fn(&'a Value) -> String,
+    format_value: impl Fn(&'a Value) -> String,
 ) -> (bool, Vec<&'a str>, BTreeSet<String>) {
     let mut values = BTreeSet::new();
-    let mut bad = |holder: &'a Value| {
-        let Some(value) = holder["securityContext"].pointer(pointer).filter(|value| !value.is_null()) else {
+    let mut is_forbidden = |object: &'a Value| {
+        let Some(value) = object["securityContext"].pointer(pointer).filter(|value| !value.is_null()) else {
             return false;
         };
         if allowed(value) {
             return false;
         }
-        values.insert(show(value));
+        values.insert(format_value(value));
         true
     };
-    let pod = bad(spec);
-    let names = named(spec, &mut bad);
-    (pod, names, values)
+    let on_pod = is_forbidden(spec);
+    let names = container_names(spec, &mut is_forbidden);
+    (on_pod, names, values)
 }
 
 /// A string value, verbatim.

@@ -53,12 +53,12 @@ impl PodSecurity {
         let read = |object: &Value| Policies::read(|key| meta::label(object, key), self.settings.defaults);
         let ((policies, errors), before) = (read(attributes.object()), attributes.old.map(read));
         // Existing errors are tolerated, so that the object can still be updated.
-        if !errors.is_empty() && before.as_ref().is_none_or(|(_, known)| *known != errors) {
+        if !errors.is_empty() && before.as_ref().is_none_or(|(_, old_errors)| *old_errors != errors) {
             return Err(Status::invalid(&attributes.kind.gvk(), meta::name(attributes.object()), errors));
         }
         let (new, Some(old)) = (policies.enforce, before.map(|(before, _)| before.enforce)) else { return Ok(()) };
-        let is_laxer = new.level == Level::Privileged || (new.minor == old.minor && new.level <= old.level);
-        if is_laxer {
+        let is_relaxed = new.level == Level::Privileged || (new.minor == old.minor && new.level <= old.level);
+        if is_relaxed {
             return Ok(());
         }
         let name = attributes.object_name();
@@ -87,7 +87,7 @@ fn changes_images(new: &Value, old: &Value) -> bool {
         new.map(|container| &container["image"]).ne(old.map(|container| &container["image"]))
     };
     let is_new = |container: &Value| {
-        let same = |known: &Value| ["name", "image"].iter().all(|key| known[key] == container[key]);
+        let same = |existing: &Value| ["name", "image"].iter().all(|key| existing[key] == container[key]);
         !items(&old["ephemeralContainers"]).any(same)
     };
     ["containers", "initContainers"].into_iter().any(differs) || items(&new["ephemeralContainers"]).any(is_new)
@@ -107,8 +107,8 @@ impl Plugin for PodSecurity {
     }
 
     async fn validate(&self, attributes: &Attributes<'_>) -> Result<(), Status> {
-        let writes = matches!(attributes.operation, Operation::Create | Operation::Update);
-        if !writes || attributes.object().is_null() {
+        let is_write = matches!(attributes.operation, Operation::Create | Operation::Update);
+        if !is_write || attributes.object().is_null() {
             return Ok(());
         }
         if attributes.is("", "namespaces") {
@@ -116,8 +116,8 @@ impl Plugin for PodSecurity {
         }
         let sub = attributes.subresource;
         let is_pod = attributes.kind.group.is_empty() && attributes.kind.plural == "pods";
-        let holds_containers = is_pod && matches!(sub, "ephemeralcontainers" | "resize");
-        if !sub.is_empty() && !holds_containers {
+        let changes_containers = is_pod && matches!(sub, "ephemeralcontainers" | "resize");
+        if !sub.is_empty() && !changes_containers {
             return Ok(());
         }
         let Some((meta, spec)) = template(attributes.kind, attributes.object()) else { return Ok(()) };
@@ -132,19 +132,19 @@ impl Plugin for PodSecurity {
         let policies = match self.policies(attributes.namespace).await {
             Ok(policies) => policies,
             Err(reason) => {
-                let failed = format!("failed to lookup namespace {}", quote(attributes.namespace));
+                let message = format!("failed to lookup namespace {}", quote(attributes.namespace));
                 if is_pod {
                     tracing::warn!(
                         namespace = attributes.namespace,
                         reason = reason.message,
                         "PodSecurity failed to get the namespace"
                     );
-                    return Err(Status::internal(failed));
+                    return Err(Status::internal(message));
                 }
                 // This path only warns and audits, so ignoring the error bypasses no enforcement.
                 attributes
                     .context
-                    .annotate("pod-security.kubernetes.io/error", format!("{failed}: {}", reason.message));
+                    .annotate("pod-security.kubernetes.io/error", format!("{message}: {}", reason.message));
                 return Ok(());
             }
         };
@@ -152,9 +152,9 @@ impl Plugin for PodSecurity {
         if is_pod {
             let policy = &policies.enforce;
             attributes.context.annotate("pod-security.kubernetes.io/enforce-policy", policy.to_string());
-            let rejected =
+            let forbidden =
                 |reason: String| attributes.forbidden(format!("violates PodSecurity \"{policy}\": {reason}"));
-            result = policy.check(meta, spec).map_err(rejected);
+            result = policy.check(meta, spec).map_err(forbidden);
         }
         // Rejected Pods are audited too.
         if let Err(reason) = policies.audit.check(meta, spec) {

@@ -25,12 +25,12 @@ impl Policies {
     /// for `enforce` and no restriction otherwise.
     pub(super) fn read<'a>(label: impl Fn(&str) -> Option<&'a str>, defaults: Self) -> (Self, ErrorList) {
         let mut errors = ErrorList::new();
-        let mut read = |[level, version]: [&str; 2], mut policy: Policy, otherwise: Level| {
+        let mut read = |[level, version]: [&str; 2], mut policy: Policy, fallback: Level| {
             let mut reject = |key: &str, value: &str, reason: &str| {
                 errors.push(field::invalid(&Path::new("metadata").child("labels").key(key), value, reason));
             };
             if let Some(value) = label(level) {
-                policy.level = Level::parse(value).unwrap_or(otherwise);
+                policy.level = Level::parse(value).unwrap_or(fallback);
                 if Level::parse(value).is_none() {
                     reject(level, value, "must be one of privileged, baseline, restricted");
                 }
@@ -47,8 +47,8 @@ impl Policies {
         let audit = read(AUDIT, defaults.audit, Level::Privileged);
         let mut warn = read(WARN, defaults.warn, Level::Privileged);
         // Unless the namespace overrides it, `warn` follows `enforce`, so that creators of workloads are warned.
-        let chosen = label(ENFORCE[0]).and_then(Level::parse);
-        if label(WARN[0]).is_none() && chosen.is_some_and(|level| level > warn.level) {
+        let enforce_level = label(ENFORCE[0]).and_then(Level::parse);
+        if label(WARN[0]).is_none() && enforce_level.is_some_and(|level| level > warn.level) {
             warn.level = enforce.level;
             if label(WARN[1]).is_none() {
                 warn.minor = enforce.minor;
@@ -63,10 +63,10 @@ mod tests {
     use super::*;
 
     /// The policies selected by these labels (without their common prefix), as `enforce audit warn`.
-    fn chosen(labels: &[(&str, &str)]) -> (String, Vec<String>) {
+    fn evaluate(labels: &[(&str, &str)]) -> (String, Vec<String>) {
         let label = |key: &str| {
             let key = key.strip_prefix("pod-security.kubernetes.io/").unwrap();
-            labels.iter().find(|(known, _)| *known == key).map(|(_, value)| *value)
+            labels.iter().find(|(name, _)| *name == key).map(|(_, value)| *value)
         };
         let (Policies { enforce, audit, warn }, errors) = Policies::read(label, Policies::default());
         (format!("{enforce} {audit} {warn}"), errors.iter().map(ToString::to_string).collect())
@@ -90,17 +90,17 @@ mod tests {
             (&[("warn", "restricted"), ("audit", "baseline")], "privileged:latest baseline:latest restricted:latest"),
         ];
         for (labels, policies) in cases {
-            assert_eq!(chosen(labels), (policies.to_owned(), Vec::new()), "{labels:?}");
+            assert_eq!(evaluate(labels), (policies.to_owned(), Vec::new()), "{labels:?}");
         }
-        let (policies, errors) = chosen(&[("enforce", "x"), ("audit", "x"), ("warn-version", "1.30")]);
+        let (policies, errors) = evaluate(&[("enforce", "x"), ("audit", "x"), ("warn-version", "1.30")]);
         assert_eq!(policies, "restricted:latest privileged:latest privileged:latest");
-        let at = "metadata.labels[pod-security.kubernetes.io/";
+        let prefix = "metadata.labels[pod-security.kubernetes.io/";
         let reason = "must be one of privileged, baseline, restricted";
-        let reported = [
-            format!("{at}enforce]: Invalid value: \"x\": {reason}"),
-            format!("{at}audit]: Invalid value: \"x\": {reason}"),
-            format!("{at}warn-version]: Invalid value: \"1.30\": must be \"latest\" or \"v1.x\""),
+        let expected = [
+            format!("{prefix}enforce]: Invalid value: \"x\": {reason}"),
+            format!("{prefix}audit]: Invalid value: \"x\": {reason}"),
+            format!("{prefix}warn-version]: Invalid value: \"1.30\": must be \"latest\" or \"v1.x\""),
         ];
-        assert_eq!(errors, reported);
+        assert_eq!(errors, expected);
     }
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::baseline::{any_proc_mount, confines};
-use super::messages::{bad_field, containers, named, plural, quoted, setters, text};
+use super::baseline::{is_confined, non_default_proc_mount};
+use super::messages::{bad_field, container_names, containers, plural, quoted, setters, text};
 use super::standard::{Pod, Violation};
 use crate::pod::{self, items};
 
@@ -13,7 +13,8 @@ pub(super) fn privilege_escalation(pod: &Pod<'_>) -> Option<Violation> {
     if !pod.since(8) || (pod.since(25) && pod.is_windows()) {
         return None;
     }
-    let names = named(pod.spec, |container| container["securityContext"]["allowPrivilegeEscalation"] != false);
+    let names =
+        container_names(pod.spec, |container| container["securityContext"]["allowPrivilegeEscalation"] != false);
     if names.is_empty() {
         return None;
     }
@@ -25,28 +26,31 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
     if !pod.since(22) || (pod.since(25) && pod.is_windows()) {
         return None;
     }
-    let of = |container: &Value, list: &str| -> Vec<String> {
+    let capability_list = |container: &Value, list: &str| -> Vec<String> {
         items(&container["securityContext"]["capabilities"][list])
             .filter_map(Value::as_str)
             .map(str::to_owned)
             .collect()
     };
-    let keeping = named(pod.spec, |container| !of(container, "drop").iter().any(|capability| capability == "ALL"));
+    let missing_drop_all = container_names(pod.spec, |container| {
+        !capability_list(container, "drop").iter().any(|capability| capability == "ALL")
+    });
     let mut bad = BTreeSet::new();
-    let adding = named(pod.spec, |container| {
-        let forbidden: Vec<String> = of(container, "add").into_iter().filter(|c| c != "NET_BIND_SERVICE").collect();
-        let any = !forbidden.is_empty();
+    let adds_forbidden = container_names(pod.spec, |container| {
+        let forbidden: Vec<String> =
+            capability_list(container, "add").into_iter().filter(|c| c != "NET_BIND_SERVICE").collect();
+        let has_forbidden = !forbidden.is_empty();
         bad.extend(forbidden);
-        any
+        has_forbidden
     });
     let mut details = Vec::new();
-    if !keeping.is_empty() {
-        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&keeping)));
+    if !missing_drop_all.is_empty() {
+        details.push(format!("{} must set securityContext.capabilities.drop=[\"ALL\"]", containers(&missing_drop_all)));
     }
-    if !adding.is_empty() {
+    if !adds_forbidden.is_empty() {
         details.push(format!(
             "{} must not include {} in securityContext.capabilities.add",
-            containers(&adding),
+            containers(&adds_forbidden),
             quoted(bad)
         ));
     }
@@ -54,7 +58,7 @@ pub(super) fn capabilities(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn proc_mount(pod: &Pod<'_>) -> Option<Violation> {
-    any_proc_mount(pod)
+    non_default_proc_mount(pod)
 }
 
 const ALLOWED_VOLUMES: [&str; 9] = [
@@ -97,19 +101,19 @@ pub(super) fn volumes(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn run_as_non_root(pod: &Pod<'_>) -> Option<Violation> {
-    if pod.since(35) && pod.has_own_users() {
+    if pod.since(35) && pod.uses_user_namespace() {
         return None;
     }
-    let of = |holder: &Value| holder["securityContext"]["runAsNonRoot"].as_bool();
-    let on_pod = of(pod.spec);
-    let roots = named(pod.spec, |container| of(container) == Some(false));
+    let non_root = |object: &Value| object["securityContext"]["runAsNonRoot"].as_bool();
+    let on_pod = non_root(pod.spec);
+    let roots = container_names(pod.spec, |container| non_root(container) == Some(false));
     if let Some(subjects) = setters(on_pod == Some(false), &roots) {
         return Violation::new(
             "runAsNonRoot != true",
             format!("{subjects} must not set securityContext.runAsNonRoot=false"),
         );
     }
-    let unset = named(pod.spec, |container| of(container).is_none() && on_pod != Some(true));
+    let unset = container_names(pod.spec, |container| non_root(container).is_none() && on_pod != Some(true));
     if unset.is_empty() {
         return None;
     }
@@ -118,11 +122,11 @@ pub(super) fn run_as_non_root(pod: &Pod<'_>) -> Option<Violation> {
 }
 
 pub(super) fn run_as_user(pod: &Pod<'_>) -> Option<Violation> {
-    if !pod.since(23) || (pod.since(35) && pod.has_own_users()) {
+    if !pod.since(23) || (pod.since(35) && pod.uses_user_namespace()) {
         return None;
     }
-    let root = |holder: &Value| holder["securityContext"]["runAsUser"] == 0;
-    let subjects = setters(root(pod.spec), &named(pod.spec, root))?;
+    let is_root = |object: &Value| object["securityContext"]["runAsUser"] == 0;
+    let subjects = setters(is_root(pod.spec), &container_names(pod.spec, is_root))?;
     Violation::new("runAsUser=0", format!("{subjects} must not set runAsUser=0"))
 }
 
@@ -130,14 +134,14 @@ pub(super) fn seccomp(pod: &Pod<'_>) -> Option<Violation> {
     if !pod.since(19) || (pod.since(25) && pod.is_windows()) {
         return None;
     }
-    let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", confines, text);
+    let (on_pod, names, values) = bad_field(pod.spec, "/seccompProfile/type", is_confined, text);
     if let Some(subjects) = setters(on_pod, &names) {
         let detail = format!("{subjects} must not set securityContext.seccompProfile.type to {}", quoted(values));
         return Violation::new("seccompProfile", detail);
     }
-    let set = |holder: &Value| holder["securityContext"]["seccompProfile"].is_object();
-    let on_pod = set(pod.spec);
-    let unset = named(pod.spec, |container| !set(container) && !on_pod);
+    let has_profile = |object: &Value| object["securityContext"]["seccompProfile"].is_object();
+    let on_pod = has_profile(pod.spec);
+    let unset = container_names(pod.spec, |container| !has_profile(container) && !on_pod);
     if unset.is_empty() {
         return None;
     }

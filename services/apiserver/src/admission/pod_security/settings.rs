@@ -60,7 +60,8 @@ impl Settings {
     /// Parses and validates the document.
     pub(super) fn read(document: Value) -> Result<Self, String> {
         let version = VERSIONS.into_iter().find(|known| document["apiVersion"] == *known).unwrap_or(VERSIONS[0]);
-        let Document { defaults, exemptions } = configuration::typed(document, version, "PodSecurityConfiguration")?;
+        let Document { defaults, exemptions } =
+            configuration::from_value(document, version, "PodSecurityConfiguration")?;
         let mut errors = ErrorList::new();
         let mut policy = |mode: &str, level: &str, version: &str| read_policy(mode, level, version, &mut errors);
         let defaults = Policies {
@@ -70,8 +71,9 @@ impl Settings {
         };
         check_names("namespaces", &exemptions.namespaces, names::is_dns1123_label, &mut errors);
         check_names("runtimeClasses", &exemptions.runtime_classes, names::is_dns1123_subdomain, &mut errors);
-        let anonymous = |name: &str| Vec::from_iter(name.is_empty().then(|| "username must not be empty".to_owned()));
-        check_names("usernames", &exemptions.usernames, anonymous, &mut errors);
+        let validate_username =
+            |name: &str| Vec::from_iter(name.is_empty().then(|| "username must not be empty".to_owned()));
+        check_names("usernames", &exemptions.usernames, validate_username, &mut errors);
         if errors.is_empty() { Ok(Self { defaults, exemptions }) } else { Err(field::aggregate(&errors)) }
     }
 
@@ -91,35 +93,35 @@ impl Settings {
 
     /// Whether the namespace is exempt.
     pub(super) fn exempts_namespace(&self, name: &str) -> bool {
-        self.exemptions.namespaces.iter().any(|known| known == name)
+        self.exemptions.namespaces.iter().any(|namespace| namespace == name)
     }
 }
 
 fn read_policy(mode: &str, level: &str, version: &str, errors: &mut ErrorList) -> Policy {
-    let (mut policy, at) = (Policy::default(), Path::new("defaults"));
+    let (mut policy, path) = (Policy::default(), Path::new("defaults"));
     if !level.is_empty() {
         match Level::parse(level) {
             Some(level) => policy.level = level,
             None => {
                 let reason = "must be one of privileged, baseline, restricted";
-                errors.push(field::invalid(&at.child(mode), level, reason));
+                errors.push(field::invalid(&path.child(mode), level, reason));
             }
         }
     }
     if !version.is_empty() && !policy.set_version(version) {
-        errors.push(field::invalid(&at.child(&format!("{mode}-version")), version, "must be \"latest\" or \"v1.x\""));
+        errors.push(field::invalid(&path.child(&format!("{mode}-version")), version, "must be \"latest\" or \"v1.x\""));
     }
     policy
 }
 
-fn check_names(list: &str, all: &[String], wrong: impl Fn(&str) -> Vec<String>, errors: &mut ErrorList) {
+fn check_names(list: &str, values: &[String], validate: impl Fn(&str) -> Vec<String>, errors: &mut ErrorList) {
     let mut seen = HashSet::new();
-    for (index, name) in all.iter().enumerate() {
-        let (at, reason) = (Path::new("exemptions").child(list).index(index), wrong(name));
+    for (index, name) in values.iter().enumerate() {
+        let (path, reason) = (Path::new("exemptions").child(list).index(index), validate(name));
         if !reason.is_empty() {
-            errors.push(field::invalid(&at, name, reason.join(", ")));
+            errors.push(field::invalid(&path, name, reason.join(", ")));
         } else if !seen.insert(name) {
-            errors.push(field::duplicate(&at, name));
+            errors.push(field::duplicate(&path, name));
         }
     }
 }
@@ -132,7 +134,7 @@ mod tests {
 
     /// The messages are those of upstream's `ValidatePodSecurityConfiguration`.
     #[test]
-    fn a_configuration_is_read_and_checked() {
+    fn parses_and_validates_configuration() {
         let read = |defaults: Value, exemptions: Value| {
             let kind = "PodSecurityConfiguration";
             Settings::read(
@@ -149,9 +151,9 @@ mod tests {
         assert!(settings.exempts_namespace("a") && !settings.exempts_namespace("b"));
         let rejected =
             read(json!({"warn": "x"}), json!({"usernames": [""], "runtimeClasses": ["r", "r"]})).unwrap_err();
-        let reported = "[defaults.warn: Invalid value: \"x\": must be one of privileged, baseline, restricted, \
+        let expected = "[defaults.warn: Invalid value: \"x\": must be one of privileged, baseline, restricted, \
                     exemptions.runtimeClasses[1]: Duplicate value: \"r\", \
                     exemptions.usernames[0]: Invalid value: \"\": username must not be empty]";
-        assert_eq!(rejected, reported);
+        assert_eq!(rejected, expected);
     }
 }

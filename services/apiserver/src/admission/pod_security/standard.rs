@@ -64,7 +64,7 @@ impl Pod<'_> {
     }
 
     /// Root inside a user namespace is unprivileged on the host.
-    pub(super) fn has_own_users(&self) -> bool {
+    pub(super) fn uses_user_namespace(&self) -> bool {
         self.spec["hostUsers"] == false
     }
 }

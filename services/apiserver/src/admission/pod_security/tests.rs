@@ -10,9 +10,9 @@ fn restricted(spec: Value) -> String {
 
 #[test]
 fn violations_match_upstream() {
-    let plain = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "hostPath": {"path": "/x"}}]});
+    let spec = json!({"containers": [{"name": "c"}], "volumes": [{"name": "v", "hostPath": {"path": "/x"}}]});
     assert_eq!(
-        restricted(plain),
+        restricted(spec),
         "allowPrivilegeEscalation != false (container \"c\" must set securityContext.allowPrivilegeEscalation=false), \
          unrestricted capabilities (container \"c\" must set securityContext.capabilities.drop=[\"ALL\"]), \
          restricted volume types (volume \"v\" uses restricted volume type \"hostPath\"), \
@@ -22,7 +22,7 @@ fn violations_match_upstream() {
 }
 
 #[test]
-fn a_good_pod_passes() {
+fn compliant_pod_passes() {
     let policy = Policy { level: Level::Restricted, minor: None };
     let spec = json!({
         "securityContext": {"runAsNonRoot": true, "seccompProfile": {"type": "RuntimeDefault"}},
@@ -31,26 +31,26 @@ fn a_good_pod_passes() {
     assert_eq!(policy.check(&Value::Null, &spec), Ok(()));
 }
 
-fn over(objects: Arc<dyn Objects>) -> PodSecurity {
+fn plugin_with_store(objects: Arc<dyn Objects>) -> PodSecurity {
     let kind = |plural: &str| trireme_kinds::Registry::builtin().by_resource("", "v1", plural).unwrap();
     PodSecurity::new(objects.clone(), Namespaces::new(objects, kind("namespaces")), kind("pods"))
 }
 
 async fn create(objects: Arc<dyn Objects>) -> Result<(), Status> {
-    let plugin = over(objects);
+    let plugin = plugin_with_store(objects);
     let pod = json!({"metadata": {"name": "p"}, "spec": {"hostPID": true, "containers": [{"name": "c"}]}});
     validate_pod(&plugin, pod).await
 }
 
 #[tokio::test]
-async fn a_namespace_that_the_cache_lacks_is_read_from_the_store() {
+async fn uncached_namespace_is_read_from_the_store() {
     let namespace = json!({
         "apiVersion": "v1", "kind": "Namespace",
         "metadata": {"name": "new", "labels": {"pod-security.kubernetes.io/enforce": "baseline"}},
     });
-    let rejected = create(FakeStore::unseen(vec![namespace])).await.unwrap_err();
+    let rejected = create(FakeStore::uncached(vec![namespace])).await.unwrap_err();
     assert!(rejected.message.contains("violates PodSecurity \"baseline:latest\": host namespaces"), "{rejected:?}");
-    let rejected = create(FakeStore::unseen(Vec::new())).await.unwrap_err();
+    let rejected = create(FakeStore::uncached(Vec::new())).await.unwrap_err();
     assert!(rejected.message.contains("failed to lookup namespace \"new\""), "{rejected:?}");
 }
 
@@ -60,7 +60,7 @@ fn plugin(levels: &[(&str, &str)]) -> PodSecurity {
     let labels = Value::Object(levels.iter().map(label).collect());
     let metadata = json!({"name": "new", "labels": labels});
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata});
-    over(FakeStore::seen(vec![namespace]))
+    plugin_with_store(FakeStore::cached(vec![namespace]))
 }
 
 /// As upstream's `isSignificantPodUpdate`.
@@ -99,14 +99,15 @@ async fn audit_annotations_record_policy_and_violations() {
     let pod = json!({"metadata": {"name": "p"}, "spec": {"hostPID": true, "containers": [{"name": "c"}]}});
     let mut write = Write::create("", "pods", pod);
     assert!(plugin.validate(&write.attributes()).await.is_err());
-    let reported = write.context.annotations();
-    let reported: Vec<(&str, &str)> = reported.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+    let annotations = write.context.annotations();
+    let annotations: Vec<(&str, &str)> =
+        annotations.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
     let reason = "would violate PodSecurity \"baseline:latest\": host namespaces (hostPID=true)";
-    let wanted = [
+    let expected = [
         ("pod-security.kubernetes.io/enforce-policy", "baseline:latest"),
         ("pod-security.kubernetes.io/audit-violations", reason),
     ];
-    assert_eq!(reported, wanted);
+    assert_eq!(annotations, expected);
 }
 
 /// As upstream's `EvaluatePodsInNamespace`.
@@ -118,10 +119,10 @@ async fn tightening_a_namespace_warns_about_existing_pods() {
     };
     let good = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "g", "namespace": "a"}, "spec": {}});
     let pods = vec![pod("z", "hostPID"), pod("y", "hostIPC"), pod("b", "hostPID"), good];
-    let plugin = over(FakeStore::seen(pods));
+    let plugin = plugin_with_store(FakeStore::cached(pods));
     let namespace =
         |level: &str| json!({"metadata": {"name": "a", "labels": {"pod-security.kubernetes.io/enforce": level}}});
-    let reported = async |old: &str, new: &str| {
+    let warnings_for = async |old: &str, new: &str| {
         let mut write = Write::update("", "namespaces", namespace(old), namespace(new));
         plugin.validate(&write.attributes()).await.unwrap();
         write.context.warnings()
@@ -130,9 +131,9 @@ async fn tightening_a_namespace_warns_about_existing_pods() {
         "existing pods in namespace \"a\" violate the new PodSecurity enforce level \"baseline:latest\"",
         "b (and 2 other pods): host namespaces",
     ];
-    assert_eq!(reported("privileged", "baseline").await, warnings);
+    assert_eq!(warnings_for("privileged", "baseline").await, warnings);
     for (old, new) in [("baseline", "baseline"), ("restricted", "baseline"), ("baseline", "privileged")] {
-        assert!(reported(old, new).await.is_empty(), "{old} to {new}");
+        assert!(warnings_for(old, new).await.is_empty(), "{old} to {new}");
     }
 }
 
@@ -149,9 +150,9 @@ async fn configuration_sets_defaults_and_exemptions() {
     });
     plugin.configure(Some(configuration)).unwrap();
     assert!(validate_pod(&plugin, pod()).await.is_err());
-    let by = |name: &str| Write::create("", "pods", pod()).by(crate::contract::UserInfo::new(name, &[]));
-    assert!(by("alice").validate(&plugin).await.is_ok());
-    assert!(by("bob").validate(&plugin).await.is_err());
+    let create_as = |name: &str| Write::create("", "pods", pod()).by(crate::contract::UserInfo::new(name, &[]));
+    assert!(create_as("alice").validate(&plugin).await.is_ok());
+    assert!(create_as("bob").validate(&plugin).await.is_err());
     let mut sandboxed = pod();
     sandboxed["spec"]["runtimeClassName"] = json!("sandboxed");
     assert!(validate_pod(&plugin, sandboxed).await.is_ok());

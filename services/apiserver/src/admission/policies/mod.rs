@@ -4,11 +4,11 @@
 //! evaluation error rejects the write unless the `failurePolicy` is Ignore. Upstream:
 //! `k8s.io/apiserver/pkg/admission/plugin/policy`.
 
-mod configured;
 pub(crate) mod mutating;
 mod mutations;
 mod params;
 mod report;
+mod source;
 pub(crate) mod validating;
 mod validations;
 
@@ -26,8 +26,8 @@ use super::versioned::VersionedObjects;
 use crate::auth::Authorizer;
 use crate::contract::Objects;
 use crate::conversion::Converter;
-use configured::{Binding, Bound, Configured, Policy, Rules};
 use params::Param;
+use source::{Binding, BoundPolicy, Policy, PolicySource, Rules};
 
 /// The dependencies shared by both policy plugins.
 #[derive(Clone)]
@@ -45,7 +45,7 @@ pub(crate) struct PolicyEvaluator {
 /// The policies of one kind.
 struct Policies<R> {
     evaluator: PolicyEvaluator,
-    configured: Configured<R>,
+    source: PolicySource<R>,
 }
 
 /// A policy that applies to a write.
@@ -77,23 +77,23 @@ fn is_exempt(attributes: &Attributes<'_>) -> bool {
 
 impl<R: Rules> Policies<R> {
     fn new(evaluator: PolicyEvaluator, policies: Arc<Kind>, bindings: Arc<Kind>) -> Self {
-        let configured = Configured::new(evaluator.objects.clone(), policies, bindings);
-        Self { evaluator, configured }
+        let source = PolicySource::new(evaluator.objects.clone(), policies, bindings);
+        Self { evaluator, source }
     }
 
     /// The policies that may apply to a write.
-    fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[Bound<R>]> {
-        if is_exempt(attributes) { Arc::default() } else { self.configured.now() }
+    fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[BoundPolicy<R>]> {
+        if is_exempt(attributes) { Arc::default() } else { self.source.current() }
     }
 
     /// The policies to evaluate, and the denials from those that cannot be evaluated.
     async fn select<'a>(
         &self,
-        bound: &'a [Bound<R>],
+        bound: &'a [BoundPolicy<R>],
         attributes: &Attributes<'_>,
     ) -> Vec<Result<Invocation<'a, R>, Denial>> {
         let mut selected = Vec::new();
-        for Bound { policy, bindings } in bound {
+        for BoundPolicy { policy, bindings } in bound {
             let misconfigured = |binding: Option<&Binding>, reason: String| {
                 (!policy.fail_open).then(|| Err(policy.misconfigured(binding, &reason)))
             };
@@ -157,9 +157,9 @@ impl<R: Rules> Policies<R> {
     }
 
     /// The match condition variables for a write.
-    async fn given(&self, attributes: &Attributes<'_>, matched: &Matched) -> Result<Activation, Status> {
-        let seen = VersionedObjects::new(&self.evaluator.converter, matched, attributes).await?;
-        Ok(Activation::new(attributes, &matched.gvk, &seen, &self.evaluator.authorizer))
+    async fn activation(&self, attributes: &Attributes<'_>, matched: &Matched) -> Result<Activation, Status> {
+        let objects = VersionedObjects::new(&self.evaluator.converter, matched, attributes).await?;
+        Ok(Activation::new(attributes, &matched.gvk, &objects, &self.evaluator.authorizer))
     }
 
     /// `namespaceObject`, which is null for cluster-scoped objects, including namespaces.
@@ -180,11 +180,11 @@ impl<R: Rules> Policies<R> {
 impl<R> Policy<R> {
     /// The denial for a policy that cannot be evaluated.
     fn misconfigured(&self, binding: Option<&Binding>, reason: &str) -> Denial {
-        let what = if binding.is_some() { "binding" } else { "policy" };
+        let subject = if binding.is_some() { "binding" } else { "policy" };
         Denial {
             policy: self.name.clone(),
             binding: binding.map(|binding| binding.name.clone()),
-            message: format!("failed to configure {what}: {reason}"),
+            message: format!("failed to configure {subject}: {reason}"),
             reason: Reason::Unknown,
         }
     }

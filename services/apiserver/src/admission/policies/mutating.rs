@@ -9,7 +9,7 @@ use trireme_kinds::Kind;
 use trireme_machinery::go::quote;
 use trireme_machinery::status::{Reason, Status};
 
-use super::mutations::{Failed, Mutations};
+use super::mutations::{MutationError, Mutations};
 use super::{Denial, Invocation, Policies, PolicyEvaluator};
 use crate::admission::versioned::{VersionedObject, VersionedObjects};
 use crate::admission::{Attributes, Operation, Plugin};
@@ -42,9 +42,9 @@ impl MutatingAdmissionPolicy {
                 denials.push(invocation.denial(reason, Reason::Invalid));
             }
         };
-        let activation = self.policies.given(attributes, matched).await?.with_params(&param.value);
-        let held = activation.settle(|| policy.conditions.hold(&activation, &policy.variables)).await;
-        match held {
+        let activation = self.policies.activation(attributes, matched).await?.with_params(&param.value);
+        let is_match = activation.resolve(|| policy.conditions.matches(&activation, &policy.variables)).await;
+        match is_match {
             Ok(true) => {}
             Ok(false) => return Ok(()),
             Err(reason) => {
@@ -53,41 +53,41 @@ impl MutatingAdmissionPolicy {
             }
         }
         let id = format!("{}/{}/{}", policy.name, binding.name, param.id);
-        if attributes.reinvocation.is_second && !attributes.reinvocation.policies.is_due(&id) {
+        if attributes.reinvocation.is_reinvoke && !attributes.reinvocation.policies.should_reinvoke(&id) {
             return Ok(());
         }
         let converter = &self.policies.evaluator.converter;
         let object =
             VersionedObjects::new(converter, matched, attributes).await?.object.map(VersionedObject::into_owned);
         if let Some(mut object) = object {
-            let kind = matched.body(&self.policies.evaluator.objects.reader().kinds());
+            let kind = matched.body_kind(&self.policies.evaluator.objects.reader().kinds());
             let kind = kind.ok_or_else(|| Status::internal(format!("no kind {} is registered", matched.gvk)))?;
             let mut activation = activation.with_object_state(attributes, matched, namespace);
-            let mut differs = false;
+            let mut mutated = false;
             for mutation in &policy.rules.list {
-                let applied = activation.settle(|| mutation.apply(policy, &kind, &object, activation.clone())).await;
+                let applied = activation.resolve(|| mutation.apply(policy, &kind, &object, activation.clone())).await;
                 match applied {
                     Ok(changed) if changed == object => {}
                     Ok(changed) => {
                         activation = activation.with_object(&changed);
-                        (object, differs) = (changed, true);
+                        (object, mutated) = (changed, true);
                     }
-                    Err(Failed::Denied(reason)) => deny(reason),
-                    Err(Failed::Rejected(status)) => return Err(status),
+                    Err(MutationError::Denied(reason)) => deny(reason),
+                    Err(MutationError::Rejected(status)) => return Err(status),
                 }
             }
-            if differs {
+            if mutated {
                 if matched.gvk != attributes.gvk() {
                     let converted = converter.convert(&matched.kind, attributes.kind, object).await;
                     object = converted.map_err(|status| Status::internal(status.message))?;
                 }
                 attributes.replace(object);
-                attributes.reinvocation.policies.changed();
-                attributes.reinvocation.wanted = true;
+                attributes.reinvocation.policies.mark_changed();
+                attributes.reinvocation.should_reinvoke = true;
             }
         }
-        if policy.rules.is_reinvoked {
-            attributes.reinvocation.policies.await_changes(&id);
+        if policy.rules.reinvoke_if_needed {
+            attributes.reinvocation.policies.add_reinvocable(&id);
         }
         Ok(())
     }
@@ -117,27 +117,30 @@ impl Plugin for MutatingAdmissionPolicy {
         }
         if !selected.is_empty() {
             let namespace = self.policies.namespace(attributes).await?;
-            if attributes.reinvocation.is_second {
-                attributes.reinvocation.policies.resume(attributes.object.as_deref().unwrap_or(&Json::Null));
+            if attributes.reinvocation.is_reinvoke {
+                attributes
+                    .reinvocation
+                    .policies
+                    .start_second_round(attributes.object.as_deref().unwrap_or(&Json::Null));
             }
             for invocation in &selected {
                 self.apply(invocation, attributes, &namespace, &mut denials).await?;
             }
             // Upstream also reinvokes a policy after its own change.
-            if attributes.reinvocation.wanted {
-                attributes.reinvocation.policies.changed();
+            if attributes.reinvocation.should_reinvoke {
+                attributes.reinvocation.policies.mark_changed();
             }
-            attributes.reinvocation.policies.pause(attributes.object.as_deref().unwrap_or(&Json::Null));
+            attributes.reinvocation.policies.end_first_round(attributes.object.as_deref().unwrap_or(&Json::Null));
         }
         match denials.first() {
-            Some(first) => Err(rejected(attributes, first, &denials)),
+            Some(first) => Err(denial_status(attributes, first, &denials)),
             None => Ok(()),
         }
     }
 }
 
 /// The error, with the first denial as its message and all denials as causes.
-fn rejected(attributes: &Attributes<'_>, first: &Denial, denials: &[Denial]) -> Status {
+fn denial_status(attributes: &Attributes<'_>, first: &Denial, denials: &[Denial]) -> Status {
     let mut status = attributes.forbidden("");
     status.message = format_denial(first);
     if first.reason != Reason::Unknown {

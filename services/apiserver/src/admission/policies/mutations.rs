@@ -3,7 +3,7 @@
 use serde_json::{Map, Value as Json, json};
 use trireme_cel::{Meter, Type, Value, limit, to_json};
 use trireme_kinds::Kind;
-use trireme_kinds::admission::{Names, made};
+use trireme_kinds::admission::{Environment, patch_object_type};
 use trireme_machinery::go::quote;
 use trireme_machinery::ownership::overlay;
 use trireme_machinery::patch::json::Patch;
@@ -11,7 +11,7 @@ use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 use trireme_machinery::{Error, codec, meta};
 
-use super::configured::{Policy, Rules};
+use super::source::{Policy, Rules};
 use crate::admission::expressions::{Activation, Compiled, Evaluator};
 use crate::input::decode;
 
@@ -19,34 +19,34 @@ use crate::input::decode;
 pub(super) struct Mutations {
     pub(super) list: Vec<Mutation>,
     /// Whether they are reapplied if a later plugin changes the object.
-    pub(super) is_reinvoked: bool,
+    pub(super) reinvoke_if_needed: bool,
 }
 
 /// One mutation.
 pub(super) struct Mutation {
-    form: Form,
+    patch_type: PatchType,
     expression: Compiled,
 }
 
 /// The type of an expression's result.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Form {
+enum PatchType {
     /// An apply configuration: `Object{…}`.
-    Configuration,
+    ApplyConfiguration,
     /// A JSON patch: `[JSONPatch{…}]`.
-    Patch,
+    JsonPatch,
 }
 
 /// Why a mutation failed.
 #[derive(Debug)]
-pub(super) enum Failed {
+pub(super) enum MutationError {
     /// Rejects the write unless the policy's failure policy is Ignore.
     Denied(String),
     /// Returned to the client as it is.
     Rejected(Status),
 }
 
-impl From<String> for Failed {
+impl From<String> for MutationError {
     fn from(reason: String) -> Self {
         Self::Denied(reason)
     }
@@ -55,12 +55,12 @@ impl From<String> for Failed {
 // === impl Mutations ===
 
 impl Rules for Mutations {
-    fn read(spec: &Json, names: Names) -> Self {
+    fn read(spec: &Json, names: Environment) -> Self {
         let names = names.with_patches();
         let mutations = spec["mutations"].as_array().into_iter().flatten();
         Self {
             list: mutations.map(|mutation| Mutation::read(mutation, &names)).collect(),
-            is_reinvoked: spec["reinvocationPolicy"] == "IfNeeded",
+            reinvoke_if_needed: spec["reinvocationPolicy"] == "IfNeeded",
         }
     }
 }
@@ -68,14 +68,14 @@ impl Rules for Mutations {
 // === impl Mutation ===
 
 impl Mutation {
-    fn read(mutation: &Json, names: &Names) -> Self {
-        let of = |name: &str| made(name).map_or(Type::Dyn, Type::Object);
-        let (form, key, wanted) = match mutation["patchType"].as_str() {
-            Some("JSONPatch") => (Form::Patch, "jsonPatch", Type::list(of("JSONPatch"))),
-            _ => (Form::Configuration, "applyConfiguration", of("Object")),
+    fn read(mutation: &Json, names: &Environment) -> Self {
+        let object_type = |name: &str| patch_object_type(name).map_or(Type::Dyn, Type::Object);
+        let (patch_type, key, expected) = match mutation["patchType"].as_str() {
+            Some("JSONPatch") => (PatchType::JsonPatch, "jsonPatch", Type::list(object_type("JSONPatch"))),
+            _ => (PatchType::ApplyConfiguration, "applyConfiguration", object_type("Object")),
         };
         let source = mutation[key]["expression"].as_str().unwrap_or_default();
-        Self { form, expression: Compiled::new(names, source, &[wanted]) }
+        Self { patch_type, expression: Compiled::new(names, source, &[expected]) }
     }
 
     /// Mutates `object`, which is of this kind. The result is decoded and defaulted like a request body.
@@ -85,15 +85,15 @@ impl Mutation {
         kind: &Kind,
         object: &Json,
         activation: Activation,
-    ) -> Result<Json, Failed> {
+    ) -> Result<Json, MutationError> {
         if let Err(reason) = &self.expression.program {
             return Err(reason.clone().into());
         }
         let mut evaluator = Evaluator::new(activation, &policy.variables, Meter::new(limit::REQUEST));
-        let value = evaluator.value(&self.expression).map_err(|spent| spent.to_string())??;
-        let mut changed = match self.form {
-            Form::Configuration => configured(kind, object, &value)?,
-            Form::Patch => patched(kind, object, &value)?,
+        let value = evaluator.value(&self.expression).map_err(|exceeded| exceeded.to_string())??;
+        let mut changed = match self.patch_type {
+            PatchType::ApplyConfiguration => apply_configuration(kind, object, &value)?,
+            PatchType::JsonPatch => apply_json_patch(kind, object, &value)?,
         };
         kind.default(&mut changed);
         Ok(changed)
@@ -101,18 +101,18 @@ impl Mutation {
 }
 
 /// Merges the fields of `Object{…}` into the object.
-fn configured(kind: &Kind, object: &Json, value: &Value) -> Result<Json, Failed> {
-    check_names(value, "Object")?;
+fn apply_configuration(kind: &Kind, object: &Json, value: &Value) -> Result<Json, MutationError> {
+    check_type_names(value, "Object")?;
     let mut config = to_json(value).map_err(|error| error.to_string())?;
     meta::set_gvk(&mut config, &meta::gvk(object));
     let merged = overlay(&kind.schema, kind.ty, object, &config);
     let merged = merged.map_err(|mismatch| format!("error applying patch: {mismatch}"))?;
     let decoded = decode::decode(kind, merged, Strictness::Ignore);
-    decoded.map(|(object, _)| object).map_err(|status| Failed::Denied(status.message))
+    decoded.map(|(object, _)| object).map_err(|status| MutationError::Denied(status.message))
 }
 
 /// Applies `[JSONPatch{…}]` to the object. A failed `test` operation leaves the object unchanged.
-fn patched(kind: &Kind, object: &Json, value: &Value) -> Result<Json, Failed> {
+fn apply_json_patch(kind: &Kind, object: &Json, value: &Value) -> Result<Json, MutationError> {
     let operations = value.as_list().map_err(|error| error.to_string())?;
     let operations = operations.iter().map(operation).collect::<Result<Vec<Json>, String>>()?;
     let patch = Patch::decode(&operations.into()).map_err(|error| error.to_string())?;
@@ -122,9 +122,9 @@ fn patched(kind: &Kind, object: &Json, value: &Value) -> Result<Json, Failed> {
         Err(error) => return Err(format!("JSON Patch: {error}").into()),
     };
     match decode::decode(kind, patched, Strictness::Report) {
-        Ok((object, odd)) if odd.is_empty() => Ok(object),
-        Ok((_, odd)) => Err(Failed::Rejected(Status::internal(codec::strict_error(&odd)))),
-        Err(status) => Err(Failed::Rejected(Status::internal(status.message))),
+        Ok((object, strict_errors)) if strict_errors.is_empty() => Ok(object),
+        Ok((_, strict_errors)) => Err(MutationError::Rejected(Status::internal(codec::strict_error(&strict_errors)))),
+        Err(status) => Err(MutationError::Rejected(Status::internal(status.message))),
     }
 }
 
@@ -140,7 +140,7 @@ fn operation(result: &Value) -> Result<Json, String> {
             && let Value::Map(object) = value
             && let Some(ty) = object.object_type()
         {
-            check_names(value, &ty.name)?;
+            check_type_names(value, &ty.name)?;
         }
         let value = to_json(value).map_err(|error| {
             format!("JSONPath valueExpression evaluated to a type that could not marshal to JSON: {error}")
@@ -151,30 +151,30 @@ fn operation(result: &Value) -> Result<Json, String> {
 }
 
 /// Checks that each object in an expression's result has the type name of its field's path.
-fn check_names(value: &Value, path: &str) -> Result<(), String> {
-    let mut wrong = Vec::new();
-    find_misnamed(value, path, &mut wrong);
-    if wrong.is_empty() { Ok(()) } else { Err(format!("type mismatch: {}", wrong.join("\n"))) }
+fn check_type_names(value: &Value, path: &str) -> Result<(), String> {
+    let mut errors = Vec::new();
+    find_misnamed(value, path, &mut errors);
+    if errors.is_empty() { Ok(()) } else { Err(format!("type mismatch: {}", errors.join("\n"))) }
 }
 
-fn find_misnamed(result: &Value, path: &str, wrong: &mut Vec<String>) {
+fn find_misnamed(result: &Value, path: &str, errors: &mut Vec<String>) {
     match result {
         Value::Map(fields) => {
             let ty = fields.object_type();
             if let Some(ty) = ty.filter(|ty| *ty.name != *path) {
-                let (found, wanted) = (quote(&ty.name), quote(path));
-                wrong.push(format!(
-                    "unexpected type name {found}, expected {wanted}, which matches field name path from root Object type"
+                let (found, expected) = (quote(&ty.name), quote(path));
+                errors.push(format!(
+                    "unexpected type name {found}, expected {expected}, which matches field name path from root Object type"
                 ));
             }
             for (key, value) in fields.iter() {
                 match ty {
-                    Some(_) => find_misnamed(value, &format!("{path}.{key}"), wrong),
-                    None => find_misnamed(value, path, wrong),
+                    Some(_) => find_misnamed(value, &format!("{path}.{key}"), errors),
+                    None => find_misnamed(value, path, errors),
                 }
             }
         }
-        Value::List(items) => items.iter().for_each(|item| find_misnamed(item, path, wrong)),
+        Value::List(items) => items.iter().for_each(|item| find_misnamed(item, path, errors)),
         _ => {}
     }
 }

@@ -11,7 +11,7 @@ use trireme_machinery::status::Status;
 
 use super::PolicyEvaluator;
 use crate::contract::Stored;
-use crate::conversion::{self, is_by_webhook};
+use crate::conversion::{self, uses_webhook};
 
 /// A binding's `paramRef`.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl ParamRef {
                 );
             }
             (true, "") => namespace,
-            (true, own) => own,
+            (true, explicit) => explicit,
             (false, "") => "",
             (false, _) => {
                 return Err("paramRef.namespace must not be provided for a cluster-scoped `paramKind`".into());
@@ -86,7 +86,7 @@ impl ParamRef {
         }
         let mut params = Vec::with_capacity(found.len());
         for stored in found {
-            let object = in_version(evaluator, kind, &stored).await.map_err(|status| status.message)?;
+            let object = convert_param(evaluator, kind, &stored).await.map_err(|status| status.message)?;
             params.push(Param { value: from_json(&object), id: format!("{}/{}", stored.namespace, stored.name) });
         }
         Ok(params)
@@ -109,14 +109,14 @@ impl ParamRef {
 }
 
 /// Converts a stored object to the version that the policy names.
-async fn in_version(evaluator: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
+async fn convert_param(evaluator: &PolicyEvaluator, kind: &Kind, stored: &Stored) -> Result<Json, Status> {
     let object = stored.value();
     if meta::api_version(&object) == kind.api_version() {
         return Ok(object);
     }
-    if !is_by_webhook(kind) {
-        return Ok(conversion::downgraded(kind, object));
+    if !uses_webhook(kind) {
+        return Ok(conversion::downgrade(kind, object));
     }
-    let mut converted = evaluator.converter.by_webhook(kind, vec![object]).await?;
+    let mut converted = evaluator.converter.convert_with_webhook(kind, vec![object]).await?;
     converted.pop().ok_or_else(|| Status::internal("conversion returned no object"))
 }

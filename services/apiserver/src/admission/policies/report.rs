@@ -12,11 +12,11 @@ use crate::admission::Attributes;
 use crate::contract::Context;
 
 /// The audit annotation that records failures.
-const FAILURES: &str = "validation.policy.admission.k8s.io/validation_failure";
+const FAILURES_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
 /// The maximum number of failures recorded.
 const MAX_FAILURES: usize = 50;
 /// The maximum length of an audit annotation's value, in bytes.
-const MAX_VALUE: usize = 10 << 10;
+const MAX_VALUE_BYTES: usize = 10 << 10;
 
 /// The policy results so far.
 #[derive(Default)]
@@ -70,7 +70,7 @@ impl Report {
             }
         }
         for (key, mut value) in evaluation.annotations {
-            value.truncate(value.floor_char_boundary(MAX_VALUE));
+            value.truncate(value.floor_char_boundary(MAX_VALUE_BYTES));
             let values = self.annotations.entry(format!("{policy}/{key}")).or_default();
             if !values.contains(&value) {
                 values.push(value);
@@ -82,25 +82,25 @@ impl Report {
     }
 
     /// Writes the audit annotations, and rejects the write if a policy denied it.
-    pub(super) fn end(mut self, attributes: &Attributes<'_>) -> Result<(), Status> {
+    pub(super) fn finish(mut self, attributes: &Attributes<'_>) -> Result<(), Status> {
         for (key, values) in &self.annotations {
             attributes.context.annotate(key, values.join(", "));
         }
         if !self.failures.is_empty() {
             self.failures.truncate(MAX_FAILURES);
-            attributes.context.annotate(FAILURES, go::marshal(&self.failures));
+            attributes.context.annotate(FAILURES_ANNOTATION, go::marshal(&self.failures));
         }
         match self.rejection {
-            Some(denial) => Err(rejected(attributes, &denial)),
+            Some(denial) => Err(denial_status(attributes, &denial)),
             None => Ok(()),
         }
     }
 }
 
-fn rejected(attributes: &Attributes<'_>, denial: &Denial) -> Status {
+fn denial_status(attributes: &Attributes<'_>, denial: &Denial) -> Status {
     let Denial { policy, binding, message, reason } = denial;
-    let by = binding.as_ref().map_or_else(String::new, |binding| format!(" with binding '{binding}'"));
-    let error = format!("ValidatingAdmissionPolicy '{policy}'{by} denied request: {message}");
+    let binding_suffix = binding.as_ref().map_or_else(String::new, |binding| format!(" with binding '{binding}'"));
+    let error = format!("ValidatingAdmissionPolicy '{policy}'{binding_suffix} denied request: {message}");
     let mut status = attributes.forbidden(&error).with_cause("", error, "");
     (status.code, status.reason) = match reason {
         Reason::Forbidden => (403, Reason::Forbidden),

@@ -50,36 +50,36 @@ impl Plugin for ValidatingAdmissionPolicy {
         let namespace = self.policies.namespace(attributes).await?;
         let mut report = Report::default();
         // The match condition variables, cached by the kind as which the object matched.
-        let mut known: Vec<(GroupVersionKind, Activation)> = Vec::new();
+        let mut activations: Vec<(GroupVersionKind, Activation)> = Vec::new();
         for selected in selected {
-            let invocations = match selected {
-                Ok(invocations) => invocations,
+            let invocation = match selected {
+                Ok(invocation) => invocation,
                 Err(denial) => {
                     report.deny(denial);
                     continue;
                 }
             };
-            let matched = &invocations.matched;
-            let activation = match known.iter().find(|(kind, _)| *kind == matched.gvk) {
+            let matched = &invocation.matched;
+            let activation = match activations.iter().find(|(kind, _)| *kind == matched.gvk) {
                 Some((_, activation)) => activation.clone(),
-                None => match self.policies.given(attributes, matched).await {
+                None => match self.policies.activation(attributes, matched).await {
                     Ok(activation) => {
-                        known.push((matched.gvk.clone(), activation.clone()));
+                        activations.push((matched.gvk.clone(), activation.clone()));
                         activation
                     }
-                    Err(_) if invocations.policy.fail_open => continue,
+                    Err(_) if invocation.policy.fail_open => continue,
                     Err(status) => {
                         let reason = format!("failed to convert object version: {}", status.message);
-                        report.deny(invocations.policy.misconfigured(Some(invocations.binding), &reason));
+                        report.deny(invocation.policy.misconfigured(Some(invocation.binding), &reason));
                         continue;
                     }
                 },
             };
-            let activation = activation.with_params(&invocations.param.value);
-            let result = activation.with_object_state(attributes, matched, &namespace);
-            let evaluation = activation.settle(|| invocations.policy.evaluate(&activation, &result)).await;
-            report.add(attributes.context, &invocations, evaluation);
+            let activation = activation.with_params(&invocation.param.value);
+            let with_state = activation.with_object_state(attributes, matched, &namespace);
+            let evaluation = activation.resolve(|| invocation.policy.evaluate(&activation, &with_state)).await;
+            report.add(attributes.context, &invocation, evaluation);
         }
-        report.end(attributes)
+        report.finish(attributes)
     }
 }

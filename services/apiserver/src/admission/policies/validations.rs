@@ -2,14 +2,14 @@
 
 use serde_json::Value as Json;
 use trireme_cel::{Meter, Type, Value, limit};
-use trireme_kinds::admission::Names;
+use trireme_kinds::admission::Environment;
 use trireme_machinery::status::Reason;
 
-use super::configured::{Policy, Rules};
+use super::source::{Policy, Rules};
 use crate::admission::expressions::{Activation, BudgetExceeded, Compiled, Evaluator};
 
 /// The maximum length of a message expression's result, in bytes.
-const MAX_MESSAGE: usize = 5 << 10;
+const MAX_MESSAGE_BYTES: usize = 5 << 10;
 
 /// The `validations` and `auditAnnotations` of a policy.
 pub(super) struct Validations {
@@ -52,7 +52,7 @@ pub(super) struct Failure {
 // === impl Validations ===
 
 impl Rules for Validations {
-    fn read(spec: &Json, names: Names) -> Self {
+    fn read(spec: &Json, names: Environment) -> Self {
         let list = |key: &str| spec[key].as_array().map(Vec::as_slice).unwrap_or_default();
         Self {
             validations: list("validations").iter().map(|validation| Validation::read(validation, &names)).collect(),
@@ -67,26 +67,27 @@ impl Rules for Validations {
 // === impl Policy ===
 
 impl Policy<Validations> {
-    /// Evaluates the policy. `match_activation` holds the variables for match conditions, and `activation` those for the rest.
+    /// Evaluates the policy. `match_activation` holds the variables for match conditions, and `activation` those for
+    /// the rest.
     pub(super) fn evaluate(&self, match_activation: &Activation, activation: &Activation) -> Evaluation {
-        match self.conditions.hold(match_activation, &self.variables) {
+        match self.conditions.matches(match_activation, &self.variables) {
             Ok(true) => {}
             Ok(false) => return Evaluation::default(),
-            Err(reason) => return self.failed(reason),
+            Err(reason) => return self.error_evaluation(reason),
         }
         let failures = match self.failures(activation) {
             Ok(failures) => failures,
-            Err(spent) => return self.failed(spent.to_string()),
+            Err(exceeded) => return self.error_evaluation(exceeded.to_string()),
         };
         let mut evaluation = Evaluation { failures, ..Evaluation::default() };
-        match self.annotate(&activation.without_access(), &mut evaluation) {
+        match self.annotate(&activation.without_authorizer(), &mut evaluation) {
             Ok(()) => evaluation,
-            Err(spent) => self.failed(spent.to_string()),
+            Err(exceeded) => self.error_evaluation(exceeded.to_string()),
         }
     }
 
     /// The result when the policy cannot be evaluated.
-    fn failed(&self, reason: String) -> Evaluation {
+    fn error_evaluation(&self, reason: String) -> Evaluation {
         let failure = (!self.fail_open).then_some(Failure { index: 0, message: reason, reason: Reason::Invalid });
         Evaluation { failures: failure.into_iter().collect(), ..Evaluation::default() }
     }
@@ -105,14 +106,14 @@ impl Policy<Validations> {
         if found.is_empty() {
             return Ok(Vec::new());
         }
-        let mut words = evaluator.again(activation.without_access());
+        let mut message_evaluator = evaluator.with_activation(activation.without_authorizer());
         let failures = found.into_iter().filter_map(|(index, validation, error)| {
             let (message, reason) = match error {
                 Some(cause) => (cause, Reason::Invalid),
-                None => match validation.denial_message(&mut words) {
+                None => match validation.denial_message(&mut message_evaluator) {
                     Ok(message) => (message, validation.reason.clone()),
                     Err(_) if self.fail_open => return None,
-                    Err(spent) => (format!("failed messageExpression: {spent}"), Reason::Invalid),
+                    Err(exceeded) => (format!("failed messageExpression: {exceeded}"), Reason::Invalid),
                 },
             };
             Some(Failure { index, message, reason })
@@ -139,7 +140,7 @@ impl Policy<Validations> {
 // === impl Validation ===
 
 impl Validation {
-    fn read(validation: &Json, names: &Names) -> Self {
+    fn read(validation: &Json, names: &Environment) -> Self {
         let text = |key: &str| validation[key].as_str().unwrap_or_default();
         let message_expression = text("messageExpression");
         Self {
@@ -160,7 +161,7 @@ impl Validation {
             && let Ok(Value::String(text)) = evaluator.value(message_expression)?
         {
             let text = text.trim();
-            if !text.is_empty() && text.len() <= MAX_MESSAGE && !text.contains('\n') {
+            if !text.is_empty() && text.len() <= MAX_MESSAGE_BYTES && !text.contains('\n') {
                 return Ok(text.to_owned());
             }
         }
@@ -174,7 +175,7 @@ impl Validation {
 // === impl Annotation ===
 
 impl Annotation {
-    fn read(annotation: &Json, names: &Names) -> Self {
+    fn read(annotation: &Json, names: &Environment) -> Self {
         let text = |key: &str| annotation[key].as_str().unwrap_or_default();
         let value = Compiled::new(names, text("valueExpression"), &[Type::String, Type::Null]);
         Self { key: text("key").to_owned(), value }

@@ -12,7 +12,7 @@ use trireme_machinery::resources::Resources;
 use trireme_machinery::status::Status;
 
 use crate::admission::Attributes;
-use crate::admission::configuration::typed;
+use crate::admission::configuration::from_value;
 use crate::admission::errors::unclassified;
 
 /// The configuration's API versions, with its kind in each.
@@ -24,7 +24,7 @@ const KINDS: [(&str, &str); 3] = [
 
 /// The resources that may only be used with a covering quota.
 #[derive(Debug, Default)]
-pub(super) struct Limited(Vec<Resource>);
+pub(super) struct LimitedResources(Vec<Resource>);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -43,18 +43,18 @@ struct Resource {
     match_scopes: Option<Vec<Value>>,
 }
 
-// === impl Limited ===
+// === impl LimitedResources ===
 
-impl Limited {
+impl LimitedResources {
     /// Reads the plugin's configuration.
     pub(super) fn read(document: Value) -> Result<Self, String> {
-        let named = document["apiVersion"].as_str();
-        let (version, kind) = KINDS.into_iter().find(|(version, _)| named == Some(*version)).unwrap_or(KINDS[0]);
-        let Configuration { limited_resources } = typed(document, version, kind)?;
+        let api_version = document["apiVersion"].as_str();
+        let (version, kind) = KINDS.into_iter().find(|(version, _)| api_version == Some(*version)).unwrap_or(KINDS[0]);
+        let Configuration { limited_resources } = from_value(document, version, kind)?;
         let resources = limited_resources.unwrap_or_default();
         let unnamed = resources.iter().enumerate().filter(|(_, limited)| limited.resource.is_empty());
-        let at = |index: usize| Path::new("limitedResources").index(index).child("resource");
-        let errors: ErrorList = unnamed.map(|(index, _)| field::required(&at(index), "")).collect();
+        let path = |index: usize| Path::new("limitedResources").index(index).child("resource");
+        let errors: ErrorList = unnamed.map(|(index, _)| field::required(&path(index), "")).collect();
         if errors.is_empty() { Ok(Self(resources)) } else { Err(field::aggregate(&errors)) }
     }
 
@@ -73,17 +73,17 @@ impl Limited {
         quotas: &[Value],
         covered: &BTreeSet<String>,
     ) -> Result<(), Status> {
-        let of_kind = attributes.kind.group_resource();
-        let own = self.0.iter().filter(|limited| limited.is_of(&of_kind));
-        let parts: Vec<&String> = own.flat_map(|limited| limited.match_contains.iter().flatten()).collect();
+        let group_resource = attributes.kind.group_resource();
+        let matching = self.0.iter().filter(|limited| limited.matches(&group_resource));
+        let substrings: Vec<&String> = matching.flat_map(|limited| limited.match_contains.iter().flatten()).collect();
         let used = cost.iter().filter(|(_, amount)| !amount.is_zero() && !amount.is_negative()).map(|(limit, _)| limit);
-        let limited = used.filter(|limit| parts.iter().any(|part| limit.contains(part.as_str())));
+        let limited = used.filter(|limit| substrings.iter().any(|substring| limit.contains(substring.as_str())));
         let missing: Vec<&str> = limited.filter(|limit| !covered.contains(*limit)).map(String::as_str).collect();
         if !missing.is_empty() {
             return Err(attributes.forbidden(format!("insufficient quota to consume: {}", missing.join(","))));
         }
         let object = attributes.object();
-        let known: BTreeSet<String> =
+        let covered_scopes: BTreeSet<String> =
             quotas.iter().flat_map(|quota| evaluator.scopes(&quota["spec"], object)).map(|(name, _)| name).collect();
         // As upstream, scopes apply regardless of the resource for which they are configured.
         let scopes = self.0.iter().flat_map(|limited| {
@@ -91,7 +91,7 @@ impl Limited {
             evaluator.scopes(&selector, object)
         });
         let missing: Vec<String> =
-            scopes.filter(|(name, _)| !known.contains(name)).map(|(_, selector)| selector).collect();
+            scopes.filter(|(name, _)| !covered_scopes.contains(name)).map(|(_, selector)| selector).collect();
         if missing.is_empty() {
             return Ok(());
         }
@@ -102,7 +102,7 @@ impl Limited {
 // === impl Resource ===
 
 impl Resource {
-    fn is_of(&self, resource: &GroupResource) -> bool {
+    fn matches(&self, resource: &GroupResource) -> bool {
         self.api_group == resource.group && self.resource == resource.resource
     }
 }

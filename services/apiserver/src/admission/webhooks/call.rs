@@ -11,8 +11,8 @@ use uuid::Uuid;
 use super::super::Attributes;
 use super::super::matching::Matched;
 use super::super::versioned::VersionedObjects;
-use super::configured::Webhook;
 use super::review::{self, ReviewResponse, Verdict, Version};
+use super::source::Webhook;
 use crate::webhooks::Clients;
 use crate::webhooks::client::TIMEOUT;
 
@@ -30,7 +30,7 @@ pub(super) struct Call<'a> {
     pub(super) webhook: &'a Webhook,
     pub(super) attributes: &'a Attributes<'a>,
     pub(super) matched: &'a Matched,
-    pub(super) seen: &'a VersionedObjects<'a>,
+    pub(super) objects: &'a VersionedObjects<'a>,
     /// Whether the webhook may change the object.
     pub(super) mutating: bool,
 }
@@ -44,7 +44,7 @@ impl Call<'_> {
         if attributes.dry_run {
             check_dry_run(&webhook.name, webhook.side_effects.as_deref())?;
         }
-        let version = Version::of(&webhook.review_versions).ok_or_else(|| {
+        let version = Version::negotiate(&webhook.review_versions).ok_or_else(|| {
             let reason = "webhook does not accept known AdmissionReview versions (v1, v1beta1)";
             CallError::CallFailed(format!("could not create admission objects: {reason}"))
         })?;
@@ -52,8 +52,8 @@ impl Call<'_> {
         let target = target.map_err(|reason| CallError::CallFailed(format!("could not get REST client: {reason}")))?;
         let context = attributes.context;
         let uid = Uuid::new_v4().to_string();
-        let request = review::build(version, &uid, self.matched, attributes, self.seen);
-        let span = context.step("admit.webhook");
+        let request = review::build(version, &uid, self.matched, attributes, self.objects);
+        let span = context.child_span("admit.webhook");
         span.attribute("configuration", webhook.configuration.clone());
         span.attribute("webhook", webhook.name.clone());
         let deadline = context.deadline.min(Instant::now() + webhook.timeout.unwrap_or(TIMEOUT));
@@ -85,11 +85,11 @@ fn check_dry_run(name: &str, side_effects: Option<&str>) -> Result<(), CallError
 /// The webhook's own error, prefixed with its name.
 fn denied(name: &str, status: Option<Status>) -> Status {
     let mut status = status.unwrap_or_else(|| Status::failure(400, Reason::Unknown, ""));
-    let by = format!("admission webhook {} denied the request", quote(name));
+    let prefix = format!("admission webhook {} denied the request", quote(name));
     status.message = match (status.message.as_str(), status.reason.as_str()) {
-        ("", "") => format!("{by} without explanation"),
-        ("", reason) => format!("{by}: {reason}"),
-        (message, _) => format!("{by}: {message}"),
+        ("", "") => format!("{prefix} without explanation"),
+        ("", reason) => format!("{prefix}: {reason}"),
+        (message, _) => format!("{prefix}: {message}"),
     };
     status.code = status.code.max(400);
     if matches!(status.status.as_str(), "" | "Success") {
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn dry_run_rejects_webhooks_with_side_effects() {
-        for harmless in ["None", "NoneOnDryRun"] {
-            assert!(check_dry_run("x", Some(harmless)).is_ok());
+        for side_effects in ["None", "NoneOnDryRun"] {
+            assert!(check_dry_run("x", Some(side_effects)).is_ok());
         }
         let Err(CallError::Rejected(status)) = check_dry_run("x", Some("Some")) else { panic!() };
         assert_eq!((status.code, &*status.message), (400, "admission webhook \"x\" does not support dry run"));
@@ -128,17 +128,17 @@ mod tests {
     /// The cases of upstream's `TestToStatusErr`.
     #[test]
     fn denial_names_the_webhook() {
-        let reported = |status: Value| {
+        let denial = |status: Value| {
             let status = denied("test", serde_json::from_value(status).unwrap());
             (status.code, status.status, status.message)
         };
         let failure = |code: u16, message: &str| (code, "Failure".to_owned(), message.to_owned());
-        let bare = failure(400, "admission webhook \"test\" denied the request without explanation");
-        assert_eq!(reported(Value::Null), bare);
-        assert_eq!(reported(json!({"code": 200, "status": "Success"})), bare);
+        let unexplained = failure(400, "admission webhook \"test\" denied the request without explanation");
+        assert_eq!(denial(Value::Null), unexplained);
+        assert_eq!(denial(json!({"code": 200, "status": "Success"})), unexplained);
         let rejected = failure(400, "admission webhook \"test\" denied the request: message");
-        assert_eq!(reported(json!({"message": "message", "reason": "reason"})), rejected);
+        assert_eq!(denial(json!({"message": "message", "reason": "reason"})), rejected);
         let rejected = failure(403, "admission webhook \"test\" denied the request: reason");
-        assert_eq!(reported(json!({"code": 403, "reason": "reason"})), rejected);
+        assert_eq!(denial(json!({"code": 403, "reason": "reason"})), rejected);
     }
 }

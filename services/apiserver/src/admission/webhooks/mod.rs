@@ -1,13 +1,13 @@
 //! MutatingAdmissionWebhook and ValidatingAdmissionWebhook.
 //!
-//! A failed call rejects the write unless the webhook's `failurePolicy` is Ignore. No webhook is called for the resources
-//! of [`super::matching::is_exempt`], and no call outlives the request's deadline.
+//! A failed call rejects the write unless the webhook's `failurePolicy` is Ignore. No webhook is called for the
+//! resources of [`super::matching::is_exempt`], and no call outlives the request's deadline.
 
 mod call;
 mod conditions;
-mod configured;
 pub(crate) mod mutating;
 mod review;
+mod source;
 pub(crate) mod validating;
 
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ use crate::auth::Authorizer;
 use crate::contract::Objects;
 use crate::conversion::Converter;
 use crate::webhooks::{Clients, Identities};
-use configured::{Configured, Webhook};
+use source::{Webhook, WebhookSource};
 
 /// The dependencies shared by both webhook plugins.
 #[derive(Clone)]
@@ -52,21 +52,21 @@ struct Settings {
 /// The webhooks of one kind of configuration.
 struct Webhooks {
     dispatcher: WebhookDispatcher,
-    configured: Configured,
+    source: WebhookSource,
 }
 
 // === impl Webhooks ===
 
 impl Webhooks {
     fn new(objects: Arc<dyn Objects>, configurations: Arc<Kind>, dispatcher: WebhookDispatcher) -> Self {
-        Self { dispatcher, configured: Configured::new(objects, configurations) }
+        Self { dispatcher, source: WebhookSource::new(objects, configurations) }
     }
 
     /// Loads the credentials used to authenticate to webhooks.
     fn configure(&mut self, configuration: Option<Value>) -> Result<(), String> {
         let Some(document) = configuration else { return Ok(()) };
         let Settings { kube_config_file: path } =
-            configuration::typed(document, "apiserver.config.k8s.io/v1", "WebhookAdmissionConfiguration")?;
+            configuration::from_value(document, "apiserver.config.k8s.io/v1", "WebhookAdmissionConfiguration")?;
         if path.as_os_str().is_empty() {
             return Ok(());
         }
@@ -74,25 +74,26 @@ impl Webhooks {
             let reason = "must be an absolute file path";
             return Err(field::invalid(&Path::new("kubeConfigFile"), &path, reason).to_string());
         }
-        self.dispatcher.clients = self.dispatcher.clients.identified(Identities::load(&path)?);
+        self.dispatcher.clients = self.dispatcher.clients.with_identities(Identities::load(&path)?);
         Ok(())
     }
 
     /// The webhooks that may apply to a write.
     fn applicable(&self, attributes: &Attributes<'_>) -> Arc<[Webhook]> {
-        if is_exempt(attributes) { Arc::default() } else { self.configured.now() }
+        if is_exempt(attributes) { Arc::default() } else { self.source.current() }
     }
 
     /// How a write matches a webhook, and the objects to send to it; `None` if the webhook is skipped.
-    async fn seen<'a>(
+    async fn match_webhook<'a>(
         &self,
         webhook: &Webhook,
         attributes: &'a Attributes<'_>,
     ) -> Result<Option<(Matched, VersionedObjects<'a>)>, Status> {
         let criteria = webhook.criteria.as_ref().map_err(Status::internal)?;
         let Some(matched) = self.dispatcher.matcher.find(criteria, attributes).await? else { return Ok(None) };
-        let seen = VersionedObjects::new(&self.dispatcher.converter, &matched, attributes).await?;
-        let holds = conditions::hold(webhook, attributes, &matched, &seen, &self.dispatcher.authorizer).await?;
-        Ok(holds.then_some((matched, seen)))
+        let objects = VersionedObjects::new(&self.dispatcher.converter, &matched, attributes).await?;
+        let is_match =
+            conditions::evaluate(webhook, attributes, &matched, &objects, &self.dispatcher.authorizer).await?;
+        Ok(is_match.then_some((matched, objects)))
     }
 }

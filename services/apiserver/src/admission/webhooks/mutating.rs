@@ -1,7 +1,7 @@
 //! MutatingAdmissionWebhook: calls the webhooks one after another.
 //!
-//! Each sees the previous one's changes, decoded and defaulted again. Audit events record that the object changed and, from
-//! the level Request on, the patch.
+//! Each sees the previous one's changes, decoded and defaulted again. Audit events record that the object changed and,
+//! from the level Request on, the patch.
 
 use std::sync::Arc;
 
@@ -20,16 +20,16 @@ use super::super::matching::Matched;
 use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Plugin};
 use super::call::{self, Call, CallError};
-use super::configured::Webhook;
 use super::review::Verdict;
+use super::source::Webhook;
 use super::{WebhookDispatcher, Webhooks};
 use crate::contract::Objects;
-use crate::contract::record::Level;
+use crate::contract::audit::Level;
 use crate::input::decode;
 
 /// The key prefixes of the audit annotations that record whether the object was mutated, and the patch.
-const ANNOTATION: &str = "mutation.webhook.admission.k8s.io/";
-const PATCH: &str = "patch.webhook.admission.k8s.io/";
+const MUTATION_ANNOTATION_PREFIX: &str = "mutation.webhook.admission.k8s.io/";
+const PATCH_ANNOTATION_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 
 /// The `MutatingAdmissionWebhook` admission plugin.
 pub(crate) struct MutatingAdmissionWebhook {
@@ -38,11 +38,11 @@ pub(crate) struct MutatingAdmissionWebhook {
 }
 
 /// The result of applying a webhook's patch.
-struct Changed {
+struct Patched {
     /// The object, in the version of the request.
     object: Value,
     /// Whether the object changed.
-    differs: bool,
+    mutated: bool,
     /// The patch that the webhook sent.
     patch: Vec<u8>,
 }
@@ -62,12 +62,13 @@ impl MutatingAdmissionWebhook {
         webhook: &Webhook,
         attributes: &Attributes<'_>,
         matched: &Matched,
-        seen: &VersionedObjects<'_>,
-    ) -> Result<Option<Changed>, CallError> {
+        objects: &VersionedObjects<'_>,
+    ) -> Result<Option<Patched>, CallError> {
         let dispatcher = &self.webhooks.dispatcher;
-        let verdict = Call { webhook, attributes, matched, seen, mutating: true }.invoke(&dispatcher.clients).await?;
+        let verdict =
+            Call { webhook, attributes, matched, objects, mutating: true }.invoke(&dispatcher.clients).await?;
         let Some(patch) = read_patch(&verdict)? else { return Ok(None) };
-        let Some(object) = seen.object.as_deref() else {
+        let Some(object) = objects.object.as_deref() else {
             let name = quote(&webhook.name);
             return Err(internal(format!(
                 "admission webhook {name} attempted to modify the object, which is not supported for this operation"
@@ -76,7 +77,7 @@ impl MutatingAdmissionWebhook {
         if verdict.patch_type != "JSONPatch" {
             return Err(CallError::CallFailed(format!("unsupported patch type {}", quote(&verdict.patch_type))));
         }
-        let kind = matched.body(&self.objects.reader().kinds());
+        let kind = matched.body_kind(&self.objects.reader().kinds());
         let kind = kind.ok_or_else(|| internal(format!("no kind {} is registered", matched.gvk)))?;
         let patched = patch.apply(object).map_err(|error| internal(error.to_string()))?;
         if !meta::gvk(&patched).kind.is_empty() && meta::gvk(&patched) != meta::gvk(object) {
@@ -84,13 +85,13 @@ impl MutatingAdmissionWebhook {
         }
         let decoded = decode::decode(&kind, patched, Strictness::Ignore);
         let (mut changed, _) = decoded.map_err(|status| internal(status.message))?;
-        let differs = changed != *object;
+        let mutated = changed != *object;
         kind.default(&mut changed);
         if matched.gvk != attributes.gvk() {
             let converted = dispatcher.converter.convert(&matched.kind, attributes.kind, changed).await;
             changed = converted.map_err(|status| internal(status.message))?;
         }
-        Ok(Some(Changed { object: changed, differs, patch: verdict.patch }))
+        Ok(Some(Patched { object: changed, mutated, patch: verdict.patch }))
     }
 }
 
@@ -103,13 +104,13 @@ fn read_patch(verdict: &Verdict) -> Result<Option<Patch>, CallError> {
     if verdict.patch.is_empty() {
         return Ok(None);
     }
-    let rejected =
+    let undecodable =
         |reason: String| CallError::CallFailed(format!("received undecodable patch in webhook response: {reason}"));
-    let patch: Value = deep::from_slice(&verdict.patch).map_err(|error| rejected(error.to_string()))?;
+    let patch: Value = deep::from_slice(&verdict.patch).map_err(|error| undecodable(error.to_string()))?;
     if patch == json!([]) {
         return Ok(None);
     }
-    Patch::decode(&patch).map(Some).map_err(|error| rejected(error.to_string()))
+    Patch::decode(&patch).map(Some).map_err(|error| undecodable(error.to_string()))
 }
 
 #[async_trait]
@@ -131,33 +132,33 @@ impl Plugin for MutatingAdmissionWebhook {
         if webhooks.is_empty() {
             return Ok(());
         }
-        let second = attributes.reinvocation.is_second;
-        if second {
-            attributes.reinvocation.webhooks.resume(attributes.object.as_deref().unwrap_or(&Value::Null));
+        let is_reinvoke = attributes.reinvocation.is_reinvoke;
+        if is_reinvoke {
+            attributes.reinvocation.webhooks.start_second_round(attributes.object.as_deref().unwrap_or(&Value::Null));
         }
         for (index, webhook) in webhooks.iter().enumerate() {
-            if second && !attributes.reinvocation.webhooks.is_due(&webhook.id) {
+            if is_reinvoke && !attributes.reinvocation.webhooks.should_reinvoke(&webhook.id) {
                 continue;
             }
-            let matching = match self.webhooks.seen(webhook, attributes).await? {
-                Some((matched, seen)) => self.invoke(webhook, attributes, &matched, &seen).await,
+            let result = match self.webhooks.match_webhook(webhook, attributes).await? {
+                Some((matched, objects)) => self.invoke(webhook, attributes, &matched, &objects).await,
                 None => continue,
             };
-            let differs = matches!(&matching, Ok(Some(changed)) if changed.differs);
+            let mutated = matches!(&result, Ok(Some(changed)) if changed.mutated);
             let (configuration, name) = (quote(&webhook.configuration), quote(&webhook.name));
-            let at = format!("round_{}_index_{index}", u8::from(second));
-            let key = format!("{ANNOTATION}{at}");
+            let suffix = format!("round_{}_index_{index}", u8::from(is_reinvoke));
+            let key = format!("{MUTATION_ANNOTATION_PREFIX}{suffix}");
             let context = attributes.context;
             context
-                .annotate(&key, format!(r#"{{"configuration":{configuration},"webhook":{name},"mutated":{differs}}}"#));
-            if differs {
-                attributes.reinvocation.webhooks.changed();
-                attributes.reinvocation.wanted = true;
+                .annotate(&key, format!(r#"{{"configuration":{configuration},"webhook":{name},"mutated":{mutated}}}"#));
+            if mutated {
+                attributes.reinvocation.webhooks.mark_changed();
+                attributes.reinvocation.should_reinvoke = true;
             }
-            if webhook.is_reinvoked {
-                attributes.reinvocation.webhooks.await_changes(&webhook.id);
+            if webhook.reinvoke_if_needed {
+                attributes.reinvocation.webhooks.add_reinvocable(&webhook.id);
             }
-            match matching {
+            match result {
                 Ok(None) => {}
                 Ok(Some(changed)) => {
                     if context.audit.level >= Level::Request {
@@ -165,7 +166,7 @@ impl Plugin for MutatingAdmissionWebhook {
                         let value = format!(
                             r#"{{"configuration":{configuration},"webhook":{name},"patch":{patch},"patchType":"JSONPatch"}}"#
                         );
-                        context.annotate(&format!("{PATCH}{at}"), value);
+                        context.annotate(&format!("{PATCH_ANNOTATION_PREFIX}{suffix}"), value);
                     }
                     attributes.replace(changed.object);
                 }
@@ -180,8 +181,8 @@ impl Plugin for MutatingAdmissionWebhook {
                 Err(CallError::CallFailed(reason)) => return Err(call::call_failed(webhook, &reason)),
             }
         }
-        if attributes.reinvocation.wanted && !second {
-            attributes.reinvocation.webhooks.pause(attributes.object.as_deref().unwrap_or(&Value::Null));
+        if attributes.reinvocation.should_reinvoke && !is_reinvoke {
+            attributes.reinvocation.webhooks.end_first_round(attributes.object.as_deref().unwrap_or(&Value::Null));
         }
         Ok(())
     }

@@ -29,15 +29,15 @@ pub(super) enum Version {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct ReviewRequest<'a> {
+struct AdmissionReview<'a> {
     kind: &'static str,
     api_version: String,
-    request: AdmissionReview<'a>,
+    request: AdmissionRequest<'a>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct AdmissionReview<'a> {
+struct AdmissionRequest<'a> {
     uid: &'a str,
     #[serde(flatten)]
     request: Request<'a>,
@@ -85,8 +85,8 @@ pub(super) struct Verdict {
 
 impl Version {
     /// The first of the webhook's versions that the server supports.
-    pub(super) fn of(understood: &[String]) -> Option<Self> {
-        understood.iter().find_map(|version| match version.as_str() {
+    pub(super) fn negotiate(accepted: &[String]) -> Option<Self> {
+        accepted.iter().find_map(|version| match version.as_str() {
             "v1" => Some(Self::V1),
             "v1beta1" => Some(Self::V1Beta1),
             _ => None,
@@ -107,16 +107,16 @@ pub(super) fn build(
     uid: &str,
     matched: &Matched,
     attributes: &Attributes<'_>,
-    seen: &VersionedObjects<'_>,
+    objects: &VersionedObjects<'_>,
 ) -> Vec<u8> {
-    let review = ReviewRequest {
+    let review = AdmissionReview {
         kind: KIND,
         api_version: format!("{GROUP}/{}", version.as_str()),
-        request: AdmissionReview {
+        request: AdmissionRequest {
             uid,
             request: Request::new(attributes, &matched.kind, &matched.gvk),
-            object: seen.object.as_deref(),
-            old_object: seen.old.as_deref(),
+            object: objects.object.as_deref(),
+            old_object: objects.old.as_deref(),
         },
     };
     serde_json::to_vec(&review).unwrap_or_default()

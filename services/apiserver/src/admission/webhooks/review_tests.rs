@@ -17,7 +17,7 @@ fn verify(version: Version, mutating: bool, response: Value) -> Result<Verdict, 
 fn invalid_response_errors_match_upstream() {
     let reply = |response: Value| json!({"apiVersion": "admission.k8s.io/v1", "kind": KIND, "response": response});
     let patch = STANDARD.encode("[]");
-    for (mutating, reported, reason) in [
+    for (mutating, response, reason) in [
         (true, json!({}), "webhook response was absent"),
         (true, reply(json!({"uid": "2"})), "expected response.uid=\"u-1\", got \"2\""),
         (
@@ -47,7 +47,7 @@ fn invalid_response_errors_match_upstream() {
             "validating webhook may not return response.patchType",
         ),
     ] {
-        assert_eq!(verify(Version::V1, mutating, reported).unwrap_err(), reason);
+        assert_eq!(verify(Version::V1, mutating, response).unwrap_err(), reason);
     }
     let allowed = reply(json!({"uid": UID, "allowed": true, "patch": patch, "patchType": "JSONPatch"}));
     let verdict = verify(Version::V1, true, allowed).unwrap();
@@ -55,7 +55,7 @@ fn invalid_response_errors_match_upstream() {
     let rejected =
         reply(json!({"uid": UID, "allowed": null, "status": {"code": 403, "message": null, "details": null}}));
     let verdict = verify(Version::V1, false, rejected).unwrap();
-    assert_eq!((verdict.allowed, verdict.status.unwrap().code), (false, 403), "null is nothing");
+    assert_eq!((verdict.allowed, verdict.status.unwrap().code), (false, 403), "null fields count as absent");
     // v1beta1 accepts a response without kind, uid or patch type.
     let verdict = verify(Version::V1Beta1, true, json!({"response": {"patch": patch}})).unwrap();
     assert_eq!((verdict.allowed, verdict.patch_type.as_str()), (false, "JSONPatch"));
@@ -86,8 +86,8 @@ fn review_contains_user_and_operation() {
     };
     let matched = Matched { kind: kind("v2"), gvk: kind("v2").gvk() };
     let rendered = json!({"as": "v2"});
-    let seen = VersionedObjects { object: Some(VersionedObject::Own(&rendered)), old: None };
-    let requested: Value = serde_json::from_slice(&build(Version::V1, UID, &matched, &attributes, &seen)).unwrap();
+    let objects = VersionedObjects { object: Some(VersionedObject::Original(&rendered)), old: None };
+    let review: Value = serde_json::from_slice(&build(Version::V1, UID, &matched, &attributes, &objects)).unwrap();
     let kind = |version: &str| json!({"group": "autoscaling", "version": version, "kind": "HorizontalPodAutoscaler"});
     let resource =
         |version: &str| json!({"group": "autoscaling", "version": version, "resource": "horizontalpodautoscalers"});
@@ -101,5 +101,5 @@ fn review_contains_user_and_operation() {
         "object": {"as": "v2"}, "oldObject": null,
         "dryRun": true, "options": {"kind": "CreateOptions"},
     });
-    assert_eq!(requested, json!({"kind": KIND, "apiVersion": "admission.k8s.io/v1", "request": request}));
+    assert_eq!(review, json!({"kind": KIND, "apiVersion": "admission.k8s.io/v1", "request": request}));
 }

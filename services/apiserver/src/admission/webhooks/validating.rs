@@ -13,12 +13,12 @@ use super::super::matching::Matched;
 use super::super::versioned::VersionedObjects;
 use super::super::{Attributes, Operation, Plugin};
 use super::call::{self, Call, CallError};
-use super::configured::Webhook;
+use super::source::Webhook;
 use super::{WebhookDispatcher, Webhooks};
 use crate::contract::Objects;
 
 /// The prefix of audit annotation keys.
-const ANNOTATION: &str = "failed-open.validating.webhook.admission.k8s.io/";
+const FAILED_OPEN_ANNOTATION_PREFIX: &str = "failed-open.validating.webhook.admission.k8s.io/";
 
 /// The `ValidatingAdmissionWebhook` admission plugin.
 pub(crate) struct ValidatingAdmissionWebhook {
@@ -41,15 +41,17 @@ impl ValidatingAdmissionWebhook {
         webhook: &Webhook,
         attributes: &Attributes<'_>,
         matched: &Matched,
-        seen: &VersionedObjects<'_>,
+        objects: &VersionedObjects<'_>,
     ) -> Result<(), Status> {
-        let call = Call { webhook, attributes, matched, seen, mutating: false };
+        let call = Call { webhook, attributes, matched, objects, mutating: false };
         match call.invoke(&self.webhooks.dispatcher.clients).await {
             Ok(_) => Ok(()),
             Err(CallError::Rejected(status)) => Err(status),
             Err(CallError::CallFailed(reason)) if webhook.fail_open => {
                 tracing::warn!(webhook = webhook.name, %reason, "failed calling webhook; failing open");
-                attributes.context.annotate(&format!("{ANNOTATION}round_0_index_{index}"), &webhook.name);
+                attributes
+                    .context
+                    .annotate(&format!("{FAILED_OPEN_ANNOTATION_PREFIX}round_0_index_{index}"), &webhook.name);
                 Ok(())
             }
             Err(CallError::CallFailed(reason)) => Err(call::call_failed(webhook, &reason)),
@@ -75,8 +77,8 @@ impl Plugin for ValidatingAdmissionWebhook {
         let webhooks = self.webhooks.applicable(attributes);
         let mut matching = Vec::new();
         for webhook in webhooks.iter() {
-            if let Some((matched, seen)) = self.webhooks.seen(webhook, attributes).await? {
-                matching.push((webhook, matched, seen));
+            if let Some((matched, objects)) = self.webhooks.match_webhook(webhook, attributes).await? {
+                matching.push((webhook, matched, objects));
             }
         }
         if matching.is_empty() {
@@ -87,7 +89,7 @@ impl Plugin for ValidatingAdmissionWebhook {
         }
         let calls = matching.iter().enumerate();
         let calls =
-            calls.map(|(index, (webhook, matched, seen))| self.invoke(index, webhook, attributes, matched, seen));
+            calls.map(|(index, (webhook, matched, objects))| self.invoke(index, webhook, attributes, matched, objects));
         join_all(calls).await.into_iter().collect()
     }
 }

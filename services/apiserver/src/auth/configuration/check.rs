@@ -7,47 +7,47 @@ use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 use trireme_machinery::{duration, names};
 
-use super::{Configuration, ConnectionInfo, Hook, Nanoseconds, SECOND, TYPES, WEBHOOK};
+use super::{Configuration, ConnectionInfo, Nanoseconds, SECOND, TYPES, WEBHOOK, WebhookConfiguration};
 use crate::auth::webhook::Conditions;
 
 /// The maximum timeout for one attempt.
 const MAX_TIMEOUT: i64 = 30 * SECOND;
 
 /// All validation errors.
-pub(super) fn all(configuration: &Configuration) -> ErrorList {
-    let (list, mut errors) = (Path::new("authorizers"), ErrorList::new());
+pub(super) fn validate(configuration: &Configuration) -> ErrorList {
+    let (root, mut errors) = (Path::new("authorizers"), ErrorList::new());
     if configuration.authorizers.is_empty() {
-        errors.push(field::required(&list, "at least one authorization mode must be defined"));
+        errors.push(field::required(&root, "at least one authorization mode must be defined"));
     }
-    let (mut types, mut seen) = (HashSet::new(), HashSet::new());
+    let (mut seen_types, mut seen_names) = (HashSet::new(), HashSet::new());
     for (index, entry) in configuration.authorizers.iter().enumerate() {
-        let at = list.index(index);
+        let path = root.index(index);
         let (kind, name) = (entry.kind.as_str(), entry.name.as_str());
-        let wrong = match kind {
-            "" => Some(field::required(&at.child("type"), "")),
-            _ if !TYPES.contains(&kind) => Some(field::not_supported(&at.child("type"), kind, TYPES)),
-            _ if !types.insert(kind) && kind != WEBHOOK => Some(field::duplicate(&at.child("type"), kind)),
+        let error = match kind {
+            "" => Some(field::required(&path.child("type"), "")),
+            _ if !TYPES.contains(&kind) => Some(field::not_supported(&path.child("type"), kind, TYPES)),
+            _ if !seen_types.insert(kind) && kind != WEBHOOK => Some(field::duplicate(&path.child("type"), kind)),
             _ => None,
         };
-        if let Some(wrong) = wrong {
-            errors.push(wrong);
+        if let Some(error) = error {
+            errors.push(error);
             continue;
         }
-        let problems = names::is_dns1123_subdomain(name);
+        let name_errors = names::is_dns1123_subdomain(name);
         if name.is_empty() {
-            errors.push(field::required(&at.child("name"), ""));
-        } else if !seen.insert(name) {
-            errors.push(field::duplicate(&at.child("name"), name));
-        } else if !problems.is_empty() {
-            let reason = format!("authorizer name is invalid: {}", problems.join(", "));
-            errors.push(field::invalid(&at.child("name"), name, reason));
+            errors.push(field::required(&path.child("name"), ""));
+        } else if !seen_names.insert(name) {
+            errors.push(field::duplicate(&path.child("name"), name));
+        } else if !name_errors.is_empty() {
+            let reason = format!("authorizer name is invalid: {}", name_errors.join(", "));
+            errors.push(field::invalid(&path.child("name"), name, reason));
         }
         match (&entry.webhook, kind == WEBHOOK) {
-            (Some(hook), true) => check(hook, &at, &mut errors),
-            (None, true) => errors.push(field::required(&at.child("webhook"), "required when type=Webhook")),
+            (Some(webhook), true) => validate_webhook(webhook, &path, &mut errors),
+            (None, true) => errors.push(field::required(&path.child("webhook"), "required when type=Webhook")),
             (Some(_), false) => {
                 let reason = "may only be specified when type=Webhook";
-                errors.push(field::invalid(&at.child("webhook"), "non-null", reason));
+                errors.push(field::invalid(&path.child("webhook"), "non-null", reason));
             }
             (None, false) => {}
         }
@@ -55,62 +55,62 @@ pub(super) fn all(configuration: &Configuration) -> ErrorList {
     errors
 }
 
-fn check(hook: &Hook, at: &Path, errors: &mut ErrorList) {
-    let mut wrong = |name: &str, length: Nanoseconds, reason: &str| {
-        errors.push(field::invalid(&at.child(name), &duration::format(length.0), reason));
+fn validate_webhook(webhook: &WebhookConfiguration, path: &Path, errors: &mut ErrorList) {
+    let mut invalid = |name: &str, value: Nanoseconds, reason: &str| {
+        errors.push(field::invalid(&path.child(name), &duration::format(value.0), reason));
     };
-    if hook.timeout.0 > MAX_TIMEOUT || hook.timeout.0 < 0 {
-        wrong("timeout", hook.timeout, "must be > 0s and <= 30s");
+    if webhook.timeout.0 > MAX_TIMEOUT || webhook.timeout.0 < 0 {
+        invalid("timeout", webhook.timeout, "must be > 0s and <= 30s");
     }
-    for (name, ttl) in [("authorizedTTL", hook.authorized_ttl), ("unauthorizedTTL", hook.unauthorized_ttl)] {
+    for (name, ttl) in [("authorizedTTL", webhook.authorized_ttl), ("unauthorizedTTL", webhook.unauthorized_ttl)] {
         if ttl.0 < 0 {
-            wrong(name, ttl, "must be > 0s");
+            invalid(name, ttl, "must be > 0s");
         }
     }
-    if hook.timeout == Nanoseconds::default() {
-        errors.push(field::required(&at.child("timeout"), ""));
+    if webhook.timeout == Nanoseconds::default() {
+        errors.push(field::required(&path.child("timeout"), ""));
     }
-    let mut one_of = |name: &str, value: &str, known: &[&str], missing: Option<&str>| match (value, missing) {
+    let mut one_of = |name: &str, value: &str, supported: &[&str], missing: Option<&str>| match (value, missing) {
         ("", None) => {}
-        ("", Some(reason)) => errors.push(field::required(&at.child(name), reason)),
-        _ if known.contains(&value) => {}
-        _ => errors.push(field::not_supported(&at.child(name), value, known)),
+        ("", Some(reason)) => errors.push(field::required(&path.child(name), reason)),
+        _ if supported.contains(&value) => {}
+        _ => errors.push(field::not_supported(&path.child(name), value, supported)),
     };
-    one_of("subjectAccessReviewVersion", &hook.subject_access_review_version, &["v1", "v1beta1"], Some(""));
-    let missing = (!hook.conditions().is_empty()).then_some("required if match conditions are specified");
-    let written_for = &hook.match_condition_subject_access_review_version;
-    one_of("matchConditionSubjectAccessReviewVersion", written_for, &["v1"], missing);
-    one_of("failurePolicy", &hook.failure_policy, &["NoOpinion", "Deny"], Some(""));
-    check_connection_info(&hook.connection_info, &at.child("connectionInfo"), errors);
-    if let Err(wrong) = Conditions::read(hook.conditions(), at) {
-        errors.extend(wrong);
+    one_of("subjectAccessReviewVersion", &webhook.subject_access_review_version, &["v1", "v1beta1"], Some(""));
+    let missing = (!webhook.conditions().is_empty()).then_some("required if match conditions are specified");
+    let condition_version = &webhook.match_condition_subject_access_review_version;
+    one_of("matchConditionSubjectAccessReviewVersion", condition_version, &["v1"], missing);
+    one_of("failurePolicy", &webhook.failure_policy, &["NoOpinion", "Deny"], Some(""));
+    check_connection_info(&webhook.connection_info, &path.child("connectionInfo"), errors);
+    if let Err(condition_errors) = Conditions::read(webhook.conditions(), path) {
+        errors.extend(condition_errors);
     }
 }
 
-fn check_connection_info(info: &ConnectionInfo, at: &Path, errors: &mut ErrorList) {
+fn check_connection_info(info: &ConnectionInfo, path: &Path, errors: &mut ErrorList) {
     let file = info.kube_config_file.as_deref().filter(|file| !file.as_os_str().is_empty());
-    let at_file = at.child("kubeConfigFile");
+    let file_path = path.child("kubeConfigFile");
     match (info.kind.as_str(), file) {
-        ("", _) => errors.push(field::required(&at.child("type"), "")),
+        ("", _) => errors.push(field::required(&path.child("type"), "")),
         ("InClusterConfig", Some(file)) => {
-            errors.push(field::invalid(&at_file, file, "can only be set when type=KubeConfigFile"));
+            errors.push(field::invalid(&file_path, file, "can only be set when type=KubeConfigFile"));
         }
         // This does not work in upstream's API server either: there is no other server in the cluster to call.
         ("InClusterConfig", None) => {
             errors.push(field::invalid(
-                &at.child("type"),
+                &path.child("type"),
                 &info.kind,
                 "the API server cannot be its own authorization webhook",
             ));
         }
-        ("KubeConfigFile", None) => errors.push(field::required(&at_file, "")),
+        ("KubeConfigFile", None) => errors.push(field::required(&file_path, "")),
         ("KubeConfigFile", Some(file)) => {
             if let Some(reason) = path_error(file) {
-                errors.push(field::invalid(&at_file, file, reason));
+                errors.push(field::invalid(&file_path, file, reason));
             }
         }
         _ => {
-            errors.push(field::not_supported(&at.child("type"), &info.kind, ["InClusterConfig", "KubeConfigFile"]));
+            errors.push(field::not_supported(&path.child("type"), &info.kind, ["InClusterConfig", "KubeConfigFile"]));
         }
     }
 }

@@ -20,18 +20,18 @@ fn webhook(kubeconfig: &str, change: Value) -> Value {
 }
 
 #[test]
-fn a_file_has_upstreams_defaults() {
+fn applies_upstream_defaults() {
     let kubeconfig = tempfile::NamedTempFile::new().unwrap();
     let path = kubeconfig.path().to_str().unwrap();
     let node = json!({"type": "Node", "name": "node"});
     let found = read(json!([node, webhook(path, json!({"unauthorizedTTL": "0s", "matchConditions": null}))])).unwrap();
     let hook = found.authorizers[1].webhook.as_ref().unwrap();
     assert_eq!(
-        (hook.authorized_ttl.time(), hook.unauthorized_ttl.time()),
+        (hook.authorized_ttl.to_duration(), hook.unauthorized_ttl.to_duration()),
         (Duration::from_secs(300), Duration::from_secs(30))
     );
     assert!(hook.cache_authorized_requests && hook.cache_unauthorized_requests);
-    assert_eq!(hook.timeout.time(), Duration::from_secs(3));
+    assert_eq!(hook.timeout.to_duration(), Duration::from_secs(3));
 }
 
 /// Based on the cases of upstream's `TestValidateAuthorizationConfiguration` and
@@ -79,27 +79,30 @@ fn reports_validation_errors() {
         assert_eq!(read(authorizers).unwrap_err(), reason);
     }
     assert!(read(hook(json!({"TTL": "1s"}))).unwrap_err().contains("unknown field `TTL`"));
-    let (all, none) = ("[{type: AlwaysAllow, name: alwaysallow}]", "[{type: AlwaysDeny, name: alwaysdeny}]");
-    let head = format!("apiVersion: {}\nkind: AuthorizationConfiguration", VERSIONS[0]);
-    let twice = format!("{head}\nauthorizers: {none}\nauthorizers: {all}\n");
-    assert!(Configuration::read(twice.as_bytes()).unwrap_err().contains("authorizers"), "the last word is not enough");
+    let (allow, deny) = ("[{type: AlwaysAllow, name: alwaysallow}]", "[{type: AlwaysDeny, name: alwaysdeny}]");
+    let header = format!("apiVersion: {}\nkind: AuthorizationConfiguration", VERSIONS[0]);
+    let duplicated = format!("{header}\nauthorizers: {deny}\nauthorizers: {allow}\n");
+    assert!(
+        Configuration::read(duplicated.as_bytes()).unwrap_err().contains("authorizers"),
+        "duplicate keys must be rejected"
+    );
 }
 
 /// The messages are those of upstream's `BuiltInAuthorizationOptions.Validate`.
 #[test]
 fn flags_yield_the_same_configuration() {
-    let of = |flags: &[&str]| {
+    let from_flags = |flags: &[&str]| {
         let config = Config::try_parse_from([&["trireme-apiserver"][..], flags].concat()).unwrap();
-        Configuration::of_flags(&config.authorization)
+        Configuration::from_flags(&config.authorization)
     };
     let names = |found: Configuration| found.authorizers.into_iter().map(|entry| entry.name).collect::<Vec<_>>();
-    assert_eq!(names(of(&[]).unwrap()), ["node", "rbac"]);
+    assert_eq!(names(from_flags(&[]).unwrap()), ["node", "rbac"]);
     let flags = [
         "--authorization-mode=Webhook,AlwaysAllow",
         "--authorization-webhook-config-file=a",
         "--authorization-webhook-cache-authorized-ttl=0s",
     ];
-    let found = of(&flags).unwrap();
+    let found = from_flags(&flags).unwrap();
     let hook = found.authorizers[0].webhook.clone().unwrap();
     assert!(!hook.cache_authorized_requests && hook.cache_unauthorized_requests);
     assert_eq!((hook.subject_access_review_version.as_str(), hook.failure_policy.as_str()), ("v1beta1", "NoOpinion"));
@@ -113,6 +116,6 @@ fn flags_yield_the_same_configuration() {
             "cannot specify --authorization-webhook-config-file without mode Webhook",
         ),
     ] {
-        assert_eq!(of(&[flag]).unwrap_err(), reason);
+        assert_eq!(from_flags(&[flag]).unwrap_err(), reason);
     }
 }

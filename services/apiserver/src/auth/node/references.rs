@@ -17,18 +17,19 @@ pub(super) enum Reference {
 
 /// Whether the pod references the object of this kind and name in its namespace. A mirror pod references nothing,
 /// because a node creates it and must not gain access that way.
-pub(super) fn pod_refers(pod: &Value, what: Reference, name: &str) -> bool {
+pub(super) fn pod_refers(pod: &Value, reference: Reference, name: &str) -> bool {
     if is_mirror(pod) {
         return false;
     }
     let spec = &pod["spec"];
-    match what {
+    match reference {
         Reference::ServiceAccount => spec["serviceAccountName"] == name,
-        Reference::Secret => secret_names(spec).any(|named| named == name),
-        Reference::ConfigMap => config_map_names(spec).any(|named| named == name),
+        Reference::Secret => secret_names(spec).any(|referenced| referenced == name),
+        Reference::ConfigMap => config_map_names(spec).any(|referenced| referenced == name),
         Reference::Claim => items(&spec["volumes"]).any(|volume| {
             volume["persistentVolumeClaim"]["claimName"] == name
-                || (volume["ephemeral"].is_object() && is_joined(name, &pod["metadata"]["name"], &volume["name"]))
+                || (volume["ephemeral"].is_object()
+                    && is_ephemeral_claim(name, &pod["metadata"]["name"], &volume["name"]))
         }),
         Reference::ResourceClaim => {
             let statuses = items(&pod["status"]["resourceClaimStatuses"]);
@@ -39,7 +40,7 @@ pub(super) fn pod_refers(pod: &Value, what: Reference, name: &str) -> bool {
 }
 
 /// The claim of an ephemeral volume is called `<pod>-<volume>`.
-fn is_joined(name: &str, pod: &Value, volume: &Value) -> bool {
+fn is_ephemeral_claim(name: &str, pod: &Value, volume: &Value) -> bool {
     let (Some(pod), Some(volume)) = (pod.as_str(), volume.as_str()) else { return false };
     name.strip_prefix(pod).and_then(|rest| rest.strip_prefix('-')) == Some(volume)
 }
@@ -48,15 +49,20 @@ fn is_joined(name: &str, pod: &Value, volume: &Value) -> bool {
 pub(super) fn volume_refers(volume: &Value, namespace: &str, name: &str) -> bool {
     let spec = &volume["spec"];
     let claim_namespace = &spec["claimRef"]["namespace"];
-    let is = |reference: &Value| {
-        let own = if reference["namespace"].is_string() { &reference["namespace"] } else { claim_namespace };
-        reference["name"] == name && own == namespace
+    let is_secret = |reference: &Value| {
+        let secret_namespace =
+            if reference["namespace"].is_string() { &reference["namespace"] } else { claim_namespace };
+        reference["name"] == name && secret_namespace == namespace
     };
     let csi = &spec["csi"];
-    is(&csi["nodePublishSecretRef"])
-        || is(&csi["nodeStageSecretRef"])
-        || is(&csi["nodeExpandSecretRef"])
-        || spec.as_object().into_iter().flatten().any(|(source, value)| source != "claimRef" && is(&value["secretRef"]))
+    is_secret(&csi["nodePublishSecretRef"])
+        || is_secret(&csi["nodeStageSecretRef"])
+        || is_secret(&csi["nodeExpandSecretRef"])
+        || spec
+            .as_object()
+            .into_iter()
+            .flatten()
+            .any(|(source, value)| source != "claimRef" && is_secret(&value["secretRef"]))
         || (spec["azureFile"]["secretName"] == name
             && spec["azureFile"]["secretNamespace"].as_str().unwrap_or(claim_namespace.as_str().unwrap_or_default())
                 == namespace)
@@ -97,6 +103,6 @@ mod tests {
         assert!(!pod_refers(&pod, Reference::Secret, "other"));
         let mut mirror = pod.clone();
         mirror["metadata"]["annotations"] = json!({MIRROR: "x"});
-        assert!(!pod_refers(&mirror, Reference::Secret, "pull"), "a mirror pod gains its node nothing");
+        assert!(!pod_refers(&mirror, Reference::Secret, "pull"), "a mirror pod grants its node no access");
     }
 }

@@ -15,76 +15,76 @@ const MAX_ISSUERS: usize = 64;
 /// The only audience match policy: one matching audience is enough.
 const MATCH_ANY: &str = "MatchAny";
 
-/// Validates the settings and compiles each issuer's rules. `own` lists the server's own issuers, which may not be
-/// used.
-pub(super) fn check(settings: &Settings, own: &[String]) -> Result<Vec<Rules>, String> {
+/// Validates the settings and compiles each issuer's rules. `disallowed` lists the server's own issuers, which may not
+/// be used.
+pub(super) fn check(settings: &Settings, disallowed: &[String]) -> Result<Vec<Rules>, String> {
     let (root, issuers) = (Path::new("jwt"), &settings.jwt);
     if issuers.len() > MAX_ISSUERS {
         return Err(field::too_many(&root, issuers.len(), MAX_ISSUERS).to_string());
     }
     let (mut errors, mut rules) = (ErrorList::new(), Vec::new());
     for (index, jwt) in issuers.iter().enumerate() {
-        let at = root.index(index);
-        issuer(&jwt.issuer, own, &at.child("issuer"), &mut errors);
-        rules.push(compile(jwt, &at, &mut errors));
+        let jwt_path = root.index(index);
+        validate_issuer(&jwt.issuer, disallowed, &jwt_path.child("issuer"), &mut errors);
+        rules.push(compile(jwt, &jwt_path, &mut errors));
         let (url, discovery) = (&jwt.issuer.url, &jwt.issuer.discovery_url);
-        let before = || issuers.iter().take(index).map(|jwt| &jwt.issuer);
-        if before().any(|other| other.url == *url) {
-            errors.push(field::duplicate(&at.child("issuer").child("url"), url));
+        let earlier = || issuers.iter().take(index).map(|jwt| &jwt.issuer);
+        if earlier().any(|other| other.url == *url) {
+            errors.push(field::duplicate(&jwt_path.child("issuer").child("url"), url));
         }
-        if !discovery.is_empty() && before().any(|other| other.discovery_url == *discovery) {
-            errors.push(field::duplicate(&at.child("issuer").child("discoveryURL"), discovery));
+        if !discovery.is_empty() && earlier().any(|other| other.discovery_url == *discovery) {
+            errors.push(field::duplicate(&jwt_path.child("issuer").child("discoveryURL"), discovery));
         }
     }
     if let Some(anonymous) = &settings.anonymous
         && !anonymous.enabled
         && !anonymous.conditions.is_empty()
     {
-        let at = Path::new("anonymous").child("conditions");
+        let path = Path::new("anonymous").child("conditions");
         let reason = "enabled should be set to true when conditions are defined";
-        errors.push(field::invalid(&at, &anonymous.conditions, reason));
+        errors.push(field::invalid(&path, &anonymous.conditions, reason));
     }
     if errors.is_empty() { Ok(rules) } else { Err(field::aggregate(&errors)) }
 }
 
-fn issuer(issuer: &Issuer, own: &[String], at: &Path, errors: &mut ErrorList) {
-    let path = at.child("url");
+fn validate_issuer(issuer: &Issuer, disallowed: &[String], parent: &Path, errors: &mut ErrorList) {
+    let path = parent.child("url");
     if issuer.url.is_empty() {
         errors.push(field::required(&path, ""));
     } else {
-        address(&issuer.url, own, &path, errors);
+        validate_url(&issuer.url, disallowed, &path, errors);
     }
     let discovery = &issuer.discovery_url;
     if !discovery.is_empty() {
-        let path = at.child("discoveryURL");
+        let path = parent.child("discoveryURL");
         if !issuer.url.is_empty() && issuer.url.trim_end_matches('/') == discovery.trim_end_matches('/') {
             errors.push(field::invalid(&path, discovery, "discoveryURL must be different from URL"));
         }
-        address(discovery, &[], &path, errors);
+        validate_url(discovery, &[], &path, errors);
     }
-    audiences(issuer, at, errors);
-    let authorities = issuer.certificate_authority.as_bytes();
-    if !authorities.is_empty() && trust::verifier(authorities).is_err() {
+    validate_audiences(issuer, parent, errors);
+    let ca_bundle = issuer.certificate_authority.as_bytes();
+    if !ca_bundle.is_empty() && trust::verifier(ca_bundle).is_err() {
         let reason = "data does not contain any valid RSA or ECDSA certificates";
-        errors.push(field::invalid(&at.child("certificateAuthority"), "<omitted>", reason));
+        errors.push(field::invalid(&parent.child("certificateAuthority"), "<omitted>", reason));
     }
     if !issuer.egress_selector_type.is_empty() {
         let reason = "egress selector is not supported";
-        errors.push(field::invalid(&at.child("egressSelectorType"), &issuer.egress_selector_type, reason));
+        errors.push(field::invalid(&parent.child("egressSelectorType"), &issuer.egress_selector_type, reason));
     }
 }
 
-fn address(text: &str, disallowed: &[String], at: &Path, errors: &mut ErrorList) {
-    let mut wrong = |reason: String| errors.push(field::invalid(at, text, reason));
+fn validate_url(text: &str, disallowed: &[String], path: &Path, errors: &mut ErrorList) {
+    let mut invalid = |reason: String| errors.push(field::invalid(path, text, reason));
     if disallowed.iter().any(|issuer| issuer == text) {
         let mut disallowed = disallowed.to_vec();
         disallowed.sort();
-        wrong(format!("URL must not overlap with disallowed issuers: [{}]", disallowed.join(" ")));
+        invalid(format!("URL must not overlap with disallowed issuers: [{}]", disallowed.join(" ")));
     }
     let url = match Url::parse(text) {
         Ok(url) => url,
-        Err(ParseError::RelativeUrlWithoutBase) => return wrong("URL scheme must be https".to_owned()),
-        Err(reason) => return wrong(format!("parse {}: {reason}", quote(text))),
+        Err(ParseError::RelativeUrlWithoutBase) => return invalid("URL scheme must be https".to_owned()),
+        Err(reason) => return invalid(format!("parse {}: {reason}", quote(text))),
     };
     let problems = [
         (url.scheme() != "https", "URL scheme must be https"),
@@ -92,13 +92,13 @@ fn address(text: &str, disallowed: &[String], at: &Path, errors: &mut ErrorList)
         (url.query().is_some_and(|query| !query.is_empty()), "URL must not contain a query"),
         (url.fragment().is_some_and(|fragment| !fragment.is_empty()), "URL must not contain a fragment"),
     ];
-    for (_, reason) in problems.into_iter().filter(|(created, _)| *created) {
-        wrong(reason.to_owned());
+    for (_, reason) in problems.into_iter().filter(|(failed, _)| *failed) {
+        invalid(reason.to_owned());
     }
 }
 
-fn audiences(issuer: &Issuer, at: &Path, errors: &mut ErrorList) {
-    let (path, audiences, policy) = (at.child("audiences"), &issuer.audiences, &issuer.audience_match_policy);
+fn validate_audiences(issuer: &Issuer, parent: &Path, errors: &mut ErrorList) {
+    let (path, audiences, policy) = (parent.child("audiences"), &issuer.audiences, &issuer.audience_match_policy);
     if audiences.is_empty() {
         errors.push(field::required(&path, format!("at least one {path} is required")));
         return;
@@ -116,7 +116,7 @@ fn audiences(issuer: &Issuer, at: &Path, errors: &mut ErrorList) {
         (1, _) => "audienceMatchPolicy must be empty or MatchAny for single audience",
         _ => "audienceMatchPolicy must be MatchAny for multiple audiences",
     };
-    errors.push(field::invalid(&at.child("audienceMatchPolicy"), policy, reason));
+    errors.push(field::invalid(&parent.child("audienceMatchPolicy"), policy, reason));
 }
 
 #[cfg(test)]
@@ -132,7 +132,7 @@ mod tests {
         check(&settings, &["https://own".to_owned()]).err().unwrap_or_default()
     }
 
-    fn with(issuer: &Value, mappings: &Value) -> Value {
+    fn jwt(issuer: &Value, mappings: &Value) -> Value {
         json!([{"issuer": issuer, "claimMappings": mappings}])
     }
 
@@ -141,8 +141,8 @@ mod tests {
     fn errors_match_upstream() {
         let (issuer, username) =
             (json!({"url": "https://a", "audiences": ["x"]}), json!({"claim": "sub", "prefix": ""}));
-        let right = json!({"username": username});
-        assert_eq!(errors_of(&with(&issuer, &right)), "");
+        let valid = json!({"username": username});
+        assert_eq!(errors_of(&jwt(&issuer, &valid)), "");
         for (issuer, reason) in [
             (
                 json!({"url": "http://a", "audiences": ["x"]}),
@@ -165,7 +165,7 @@ mod tests {
                 "jwt[0].issuer.discoveryURL: Invalid value: \"https://a/\": discoveryURL must be different from URL",
             ),
         ] {
-            assert_eq!(errors_of(&with(&issuer, &right)), reason);
+            assert_eq!(errors_of(&jwt(&issuer, &valid)), reason);
         }
         for (mappings, reason) in [
             (json!({}), "jwt[0].claimMappings.username: Required value: claim or expression is required"),
@@ -182,12 +182,12 @@ mod tests {
                 "jwt[0].claimMappings.extra[0].key: Invalid value: \"a.k8s.io/b\": k8s.io, kubernetes.io and their subdomains are reserved for Kubernetes use",
             ),
         ] {
-            assert_eq!(errors_of(&with(&issuer, &mappings)), reason);
+            assert_eq!(errors_of(&jwt(&issuer, &mappings)), reason);
         }
-        let one = with(&issuer, &right);
-        assert_eq!(errors_of(&json!([one[0], one[0]])), "jwt[1].issuer.url: Duplicate value: \"https://a\"");
+        let single = jwt(&issuer, &valid);
+        assert_eq!(errors_of(&json!([single[0], single[0]])), "jwt[1].issuer.url: Duplicate value: \"https://a\"");
         let verified = json!({"username": {"expression": "claims.email_verified ? claims.email : claims.sub"}});
-        assert_eq!(errors_of(&with(&issuer, &verified)), "");
+        assert_eq!(errors_of(&jwt(&issuer, &verified)), "");
     }
 
     #[test]

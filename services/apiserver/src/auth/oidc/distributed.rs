@@ -6,18 +6,18 @@ use std::sync::Arc;
 use serde::Deserialize;
 use trireme_machinery::go::quote;
 
+use super::https_client::HttpsClient;
 use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Claims;
-use super::web::HttpsClient;
 use crate::lookup_cache::{LookupCache, digest};
 
 /// The maximum number of claim sources whose keys are cached.
 const MAX_ISSUERS: usize = 1024;
 
 /// Resolves a distributed claim.
-pub(super) struct Distributed {
+pub(super) struct ClaimResolver {
     claim: String,
-    web: HttpsClient,
+    client: HttpsClient,
     /// The issuers of the claim sources.
     issuers: LookupCache<Arc<Provider>>,
 }
@@ -29,9 +29,9 @@ struct Endpoint {
     access_token: String,
 }
 
-impl Distributed {
-    pub(super) fn new(claim: &str, web: HttpsClient) -> Self {
-        Self { claim: claim.to_owned(), web, issuers: LookupCache::new(MAX_ISSUERS) }
+impl ClaimResolver {
+    pub(super) fn new(claim: &str, client: HttpsClient) -> Self {
+        Self { claim: claim.to_owned(), client, issuers: LookupCache::new(MAX_ISSUERS) }
     }
 
     /// Adds the claim if the token delegates it to another source.
@@ -61,14 +61,14 @@ impl Distributed {
     /// Fetches and verifies the endpoint's token, which contains the claim.
     async fn resolve(&self, endpoint: &Endpoint, requirements: &TokenRequirements) -> Result<Claims, String> {
         let (url, claim) = (&endpoint.endpoint, &self.claim);
-        let document = self.web.get(url, &endpoint.access_token).await;
+        let document = self.client.get(url, &endpoint.access_token).await;
         let document =
             document.map_err(|reason| format!("while getting distributed claim {}: {reason}", quote(claim)))?;
         let token = String::from_utf8_lossy(&document.body);
         let issuer = issuer_of(&token)
             .ok_or_else(|| format!("getting untrusted issuer from endpoint {url} failed for claim {}", quote(claim)))?;
         let provider = self.provider(&issuer);
-        provider.ready().await.map_err(|_| {
+        provider.ensure_discovered().await.map_err(|_| {
             let reason = format!("verifier not initialized for issuer: {}", quote(&issuer));
             format!("verifying untrusted issuer {issuer} failed: {reason}")
         })?;
@@ -82,7 +82,7 @@ impl Distributed {
     }
 
     fn provider(&self, issuer: &str) -> Arc<Provider> {
-        let new = || Arc::new(Provider::new(issuer, "", self.web.clone(), None));
-        self.issuers.get_or_keep(digest(issuer), new)
+        let new = || Arc::new(Provider::new(issuer, "", self.client.clone(), None));
+        self.issuers.get_or_insert_with(digest(issuer), new)
     }
 }

@@ -3,12 +3,12 @@
 use tokio::time::Instant;
 
 use super::ServerSettings;
-use super::distributed::Distributed;
-use super::instrumentation::{self, Fetches};
+use super::distributed::ClaimResolver;
+use super::https_client::HttpsClient;
+use super::instrumentation::{self, FetchMetrics};
 use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Rules;
 use super::settings::Jwt;
-use super::web::HttpsClient;
 use crate::contract::UserInfo;
 
 /// A trusted issuer.
@@ -17,28 +17,31 @@ pub(super) struct Issuer {
     provider: Provider,
     requirements: TokenRequirements,
     /// Resolves distributed groups, if groups are mapped from a claim.
-    groups: Option<Distributed>,
+    groups: Option<ClaimResolver>,
     rules: Rules,
 }
 
 impl Issuer {
     /// Creates an issuer from its configuration and compiled rules.
-    pub(super) fn new(jwt: &Jwt, rules: Rules, own: &ServerSettings) -> Result<Self, String> {
+    pub(super) fn new(jwt: &Jwt, rules: Rules, server_settings: &ServerSettings) -> Result<Self, String> {
         let (issuer, groups) = (&jwt.issuer, &jwt.claim_mappings.groups.claim);
-        let web = HttpsClient::new(&issuer.certificate_authority)?;
-        let fetches = Fetches::new(&issuer.url, &own.server);
+        let client = HttpsClient::new(&issuer.certificate_authority)?;
+        let fetch_metrics = FetchMetrics::new(&issuer.url, &server_settings.server);
         Ok(Self {
             url: issuer.url.clone(),
-            provider: Provider::new(&issuer.url, &issuer.discovery_url, web.clone(), Some(fetches)),
-            requirements: TokenRequirements { audiences: issuer.audiences.clone(), algorithms: own.algorithms.clone() },
-            groups: (!groups.is_empty()).then(|| Distributed::new(groups, web)),
+            provider: Provider::new(&issuer.url, &issuer.discovery_url, client.clone(), Some(fetch_metrics)),
+            requirements: TokenRequirements {
+                audiences: issuer.audiences.clone(),
+                algorithms: server_settings.algorithms.clone(),
+            },
+            groups: (!groups.is_empty()).then(|| ClaimResolver::new(groups, client)),
             rules,
         })
     }
 
     /// Whether discovery has succeeded. Attempts it if not.
     pub(super) async fn is_ready(&self) -> bool {
-        self.provider.ready().await.is_ok()
+        self.provider.ensure_discovered().await.is_ok()
     }
 
     /// The token's user, or `None` if the token is from another issuer.
@@ -53,7 +56,7 @@ impl Issuer {
     }
 
     async fn user(&self, token: &str) -> Result<UserInfo, String> {
-        self.provider.ready().await?;
+        self.provider.ensure_discovered().await?;
         let verified = self.provider.verify(token, &self.requirements).await;
         let mut claims = verified.map_err(|reason| format!("oidc: verify token: {reason}"))?;
         if let Some(groups) = &self.groups {

@@ -8,7 +8,7 @@ use jsonwebtoken::DecodingKey;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::tokens::jwt::Signed;
+use crate::tokens::jwt::UnverifiedToken;
 
 /// The supported signing algorithms.
 pub(crate) const ALGORITHMS: [&str; 8] = ["ES256", "ES384", "PS256", "PS384", "PS512", "RS256", "RS384", "RS512"];
@@ -22,7 +22,7 @@ pub(super) struct Key {
 
 #[derive(Default, Deserialize)]
 #[serde(default)]
-struct Written {
+struct Jwk {
     kty: String,
     kid: String,
     crv: String,
@@ -33,18 +33,18 @@ struct Written {
 }
 
 /// Parses a JSON Web Key Set. Unsupported keys are skipped.
-pub(super) fn read(text: &[u8]) -> Result<Vec<Key>, String> {
+pub(super) fn parse(text: &[u8]) -> Result<Vec<Key>, String> {
     #[derive(Deserialize)]
-    struct Set {
+    struct KeySet {
         #[serde(default)]
         keys: Vec<Value>,
     }
-    let set: Set = serde_json::from_slice(text).map_err(|error| format!("oidc: failed to decode keys: {error}"))?;
+    let set: KeySet = serde_json::from_slice(text).map_err(|error| format!("oidc: failed to decode keys: {error}"))?;
     Ok(set.keys.into_iter().filter_map(|key| Key::new(serde_json::from_value(key).ok()?)).collect())
 }
 
 impl Key {
-    fn new(written: Written) -> Option<Self> {
+    fn new(jwk: Jwk) -> Option<Self> {
         let bytes = |text: &str| URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok();
         let number = |text: &str| {
             let bytes = bytes(text)?;
@@ -52,20 +52,20 @@ impl Key {
             Some(bytes.get(zeros..)?.to_vec()).filter(|bytes| !bytes.is_empty())
         };
         let point = |length: usize| {
-            let (x, y) = (bytes(&written.x)?, bytes(&written.y)?);
+            let (x, y) = (bytes(&jwk.x)?, bytes(&jwk.y)?);
             (x.len() == length && y.len() == length).then(|| [&[4u8], x.as_slice(), y.as_slice()].concat())
         };
-        let public = match (written.kty.as_str(), written.crv.as_str()) {
-            ("RSA", _) => DecodingKey::from_rsa_raw_components(&number(&written.n)?, &number(&written.e)?),
+        let public = match (jwk.kty.as_str(), jwk.crv.as_str()) {
+            ("RSA", _) => DecodingKey::from_rsa_raw_components(&number(&jwk.n)?, &number(&jwk.e)?),
             ("EC", "P-256") => DecodingKey::from_ec_der(&point(32)?),
             ("EC", "P-384") => DecodingKey::from_ec_der(&point(48)?),
             _ => return None,
         };
-        Some(Self { id: written.kid, public })
+        Some(Self { id: jwk.kid, public })
     }
 
     /// Whether this key signed the token. A token without a key ID is tried against every key.
-    pub(super) fn signed(&self, token: &Signed<'_>) -> bool {
+    pub(super) fn verifies(&self, token: &UnverifiedToken<'_>) -> bool {
         (token.key_id.is_empty() || token.key_id == self.id) && token.is_signed_by(&self.public)
     }
 }
@@ -84,10 +84,10 @@ mod tests {
 
     #[test]
     fn rsa_signatures_of_every_kind_are_verified() {
-        let created: Value = serde_json::from_str(RSA).unwrap();
-        let keys = read(json!({"keys": [created["key"], {"kty": "oct", "k": "AA"}]}).to_string().as_bytes()).unwrap();
+        let fixture: Value = serde_json::from_str(RSA).unwrap();
+        let keys = parse(json!({"keys": [fixture["key"], {"kty": "oct", "k": "AA"}]}).to_string().as_bytes()).unwrap();
         assert_eq!(keys.len(), 1);
-        for (algorithm, signature) in created["signatures"].as_object().unwrap() {
+        for (algorithm, signature) in fixture["signatures"].as_object().unwrap() {
             let signature = signature.as_str().unwrap();
             for other in ALGORITHMS.into_iter().chain(["HS256", "none"]) {
                 let verified = verify(other, "header.claims", signature, &keys[0].public);
@@ -99,14 +99,14 @@ mod tests {
 
     #[test]
     fn es384_is_verified() {
-        let random = SystemRandom::new();
-        let pair = EcdsaKeyPair::generate_pkcs8(&ECDSA_P384_SHA384_FIXED_SIGNING, &random).unwrap();
-        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P384_SHA384_FIXED_SIGNING, pair.as_ref(), &random).unwrap();
+        let rng = SystemRandom::new();
+        let pair = EcdsaKeyPair::generate_pkcs8(&ECDSA_P384_SHA384_FIXED_SIGNING, &rng).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P384_SHA384_FIXED_SIGNING, pair.as_ref(), &rng).unwrap();
         let (x, y) = pair.public_key().as_ref()[1..].split_at(48);
         let (x, y) = (URL_SAFE_NO_PAD.encode(x), URL_SAFE_NO_PAD.encode(y));
         let set = json!({"keys": [{"kty": "EC", "crv": "P-384", "kid": "k", "x": x, "y": y}]});
-        let keys = read(set.to_string().as_bytes()).unwrap();
-        let signature = URL_SAFE_NO_PAD.encode(pair.sign(&random, b"message").unwrap());
+        let keys = parse(set.to_string().as_bytes()).unwrap();
+        let signature = URL_SAFE_NO_PAD.encode(pair.sign(&rng, b"message").unwrap());
         assert!(verify("ES384", "message", &signature, &keys[0].public));
         assert!(!verify("ES384", "another", &signature, &keys[0].public));
         assert!(!verify("ES256", "message", &signature, &keys[0].public));

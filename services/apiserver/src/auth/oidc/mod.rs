@@ -1,11 +1,12 @@
 //! OpenID Connect authentication.
 //!
-//! Issuers are configured by `--authentication-config` or the `--oidc-*` flags. An issuer's keys are fetched when no cached
-//! key verifies a token; everything else is checked locally.
+//! Issuers are configured by `--authentication-config` or the `--oidc-*` flags. An issuer's keys are fetched when no
+//! cached key verifies a token; everything else is checked locally.
 
 mod check;
 mod compile;
 mod distributed;
+mod https_client;
 mod instrumentation;
 mod issuer;
 mod jwks;
@@ -13,7 +14,6 @@ mod provider;
 mod reloader;
 mod rules;
 pub(crate) mod settings;
-mod web;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -44,23 +44,26 @@ pub(crate) struct ServerSettings {
 /// The currently trusted issuers.
 pub(crate) struct Issuers {
     issuers: ArcSwap<Vec<Issuer>>,
-    own: ServerSettings,
+    api_audiences: ServerSettings,
 }
 
 /// Trusts the issuers in `settings`, which were read from `file` if given. The caller must run the returned reloader.
-pub(crate) fn trust(
+pub(crate) fn init(
     settings: Settings,
     file: Option<&Path>,
-    own: ServerSettings,
+    server_settings: ServerSettings,
 ) -> Result<(Arc<Issuers>, Reloader), String> {
-    let issuers = Arc::new(Issuers { issuers: ArcSwap::from_pointee(build_issuers(&settings, &own)?), own });
+    let issuers = Arc::new(Issuers {
+        issuers: ArcSwap::from_pointee(build_issuers(&settings, &server_settings)?),
+        api_audiences: server_settings,
+    });
     let reloader = Reloader::new(issuers.clone(), file, settings);
     Ok((issuers, reloader))
 }
 
-fn build_issuers(settings: &Settings, own: &ServerSettings) -> Result<Vec<Issuer>, String> {
-    let rules = check::check(settings, &own.issuers)?;
-    settings.jwt.iter().zip(rules).map(|(jwt, rules)| Issuer::new(jwt, rules, own)).collect()
+fn build_issuers(settings: &Settings, server_settings: &ServerSettings) -> Result<Vec<Issuer>, String> {
+    let rules = check::check(settings, &server_settings.issuers)?;
+    settings.jwt.iter().zip(rules).map(|(jwt, rules)| Issuer::new(jwt, rules, server_settings)).collect()
 }
 
 /// Whether discovery has succeeded for all issuers.
@@ -72,8 +75,9 @@ async fn are_ready(issuers: &[Issuer]) -> bool {
 #[async_trait]
 impl RemoteAuthenticator for Issuers {
     async fn authenticate_token(&self, token: &str, audiences: &[String]) -> AuthResult {
-        let own = &self.own.audiences;
-        let audiences: Vec<String> = audiences.iter().filter(|audience| own.contains(audience)).cloned().collect();
+        let api_audiences = &self.api_audiences.audiences;
+        let audiences: Vec<String> =
+            audiences.iter().filter(|audience| api_audiences.contains(audience)).cloned().collect();
         if audiences.is_empty() {
             return Ok(None);
         }

@@ -8,16 +8,16 @@ use jiff::Timestamp;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use serde_json::Value;
-use tokio::sync::{Mutex as Turn, OnceCell};
+use tokio::sync::{Mutex as AsyncMutex, OnceCell};
 use tokio::time::Instant;
 use trireme_machinery::go::quote;
 
-use super::instrumentation::Fetches;
+use super::https_client::HttpsClient;
+use super::instrumentation::FetchMetrics;
 use super::jwks::{self, Key};
 use super::rules::{Claims, texts};
-use super::web::HttpsClient;
 use crate::contract::user::quoted_list;
-use crate::tokens::jwt::{self, Signed};
+use crate::tokens::jwt::{self, UnverifiedToken};
 
 /// The delay before retrying a failed discovery.
 const DISCOVERY_BACKOFF: Duration = Duration::from_secs(10);
@@ -33,21 +33,21 @@ pub(super) struct Provider {
     issuer: String,
     /// The discovery URL.
     discovery_url: String,
-    web: HttpsClient,
+    client: HttpsClient,
     /// The JWKS URL.
     jwks_url: OnceCell<String>,
     /// When discovery last failed.
     last_failure: Mutex<Option<Instant>>,
     keys: ArcSwap<Keys>,
-    refresh_lock: Turn<()>,
-    fetches: Option<Fetches>,
+    refresh_lock: AsyncMutex<()>,
+    fetch_metrics: Option<FetchMetrics>,
 }
 
 #[derive(Clone, Default)]
 struct Keys {
     keys: Arc<[Key]>,
     /// When the cached keys expire.
-    until: Option<Instant>,
+    expires_at: Option<Instant>,
     /// The error of the last refresh, if it failed.
     failure: Option<String>,
 }
@@ -62,23 +62,28 @@ pub(super) struct TokenRequirements {
 
 impl Provider {
     /// An issuer whose discovery URL is `discovery_url`, or the well-known one if that is empty.
-    pub(super) fn new(issuer: &str, discovery_url: &str, web: HttpsClient, fetches: Option<Fetches>) -> Self {
-        let usual = || format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer));
+    pub(super) fn new(
+        issuer: &str,
+        discovery_url: &str,
+        client: HttpsClient,
+        fetch_metrics: Option<FetchMetrics>,
+    ) -> Self {
+        let well_known = || format!("{}/.well-known/openid-configuration", issuer.strip_suffix('/').unwrap_or(issuer));
         Self {
             issuer: issuer.to_owned(),
-            discovery_url: if discovery_url.is_empty() { usual() } else { discovery_url.to_owned() },
-            web,
+            discovery_url: if discovery_url.is_empty() { well_known() } else { discovery_url.to_owned() },
+            client,
             jwks_url: OnceCell::new(),
             last_failure: Mutex::new(None),
             keys: ArcSwap::default(),
-            refresh_lock: Turn::default(),
-            fetches,
+            refresh_lock: AsyncMutex::default(),
+            fetch_metrics,
         }
     }
 
     /// The JWKS URL. Discovery is not retried right after a failure.
-    pub(super) async fn ready(&self) -> Result<&str, String> {
-        let backing_off = || self.last_failure.lock().is_some_and(|since| since.elapsed() < DISCOVERY_BACKOFF);
+    pub(super) async fn ensure_discovered(&self) -> Result<&str, String> {
+        let backing_off = || self.last_failure.lock().is_some_and(|failed_at| failed_at.elapsed() < DISCOVERY_BACKOFF);
         let jwks_url = self.jwks_url.get_or_try_init(|| async {
             // Callers that waited for the failed attempt do not retry either.
             if backing_off() {
@@ -100,13 +105,13 @@ impl Provider {
             #[serde(default)]
             jwks_uri: String,
         }
-        let document = self.web.get(&self.discovery_url, "").await?;
+        let document = self.client.get(&self.discovery_url, "").await?;
         let found: DiscoveryDocument = serde_json::from_slice(&document.body)
             .map_err(|error| format!("oidc: failed to decode provider discovery object: {error}"))?;
         if found.issuer != self.issuer {
-            let (wanted, found) = (quote(&self.issuer), quote(&found.issuer));
+            let (expected, found) = (quote(&self.issuer), quote(&found.issuer));
             let reason = "issuer did not match the issuer returned by provider";
-            return Err(format!("oidc: {reason}, expected {wanted} got {found}"));
+            return Err(format!("oidc: {reason}, expected {expected} got {found}"));
         }
         if found.jwks_uri.is_empty() {
             return Err("provider did not return JWKS URL".to_owned());
@@ -116,58 +121,59 @@ impl Provider {
 
     /// Verifies a token's signature and claims, and returns the claims.
     pub(super) async fn verify(&self, token: &str, requirements: &TokenRequirements) -> Result<Claims, String> {
-        let signed = Signed::read(token).map_err(|reason| format!("oidc: malformed jwt: {reason}"))?;
+        let signed = UnverifiedToken::parse(token).map_err(|reason| format!("oidc: malformed jwt: {reason}"))?;
         if !requirements.algorithms.contains(&signed.algorithm) {
-            let (known, found) = (quoted_list(&requirements.algorithms), quote(&signed.algorithm));
-            return Err(format!("oidc: id token signed with unsupported algorithm, expected {known} got {found}"));
+            let (supported, found) = (quoted_list(&requirements.algorithms), quote(&signed.algorithm));
+            return Err(format!("oidc: id token signed with unsupported algorithm, expected {supported} got {found}"));
         }
-        self.has_signed(&signed).await.map_err(|reason| format!("failed to verify signature: {reason}"))?;
+        self.verify_signature(&signed).await.map_err(|reason| format!("failed to verify signature: {reason}"))?;
         let claims: Claims = signed.claims().map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
         requirements.check(&self.issuer, &claims, Timestamp::now().as_second())?;
         Ok(claims)
     }
 
     /// Finds the key that signed the token, and refreshes the keys if none did.
-    async fn has_signed(&self, token: &Signed<'_>) -> Result<(), String> {
-        let unknown = || Err("failed to verify id token signature".to_owned());
-        let known = self.keys.load_full();
+    async fn verify_signature(&self, token: &UnverifiedToken<'_>) -> Result<(), String> {
+        let no_matching_key = || Err("failed to verify id token signature".to_owned());
+        let cached = self.keys.load_full();
         // Use stale keys too, because the issuer may be unavailable.
-        if known.signed(token) {
+        if cached.verifies(token) {
             return Ok(());
         }
-        if known.until.is_some_and(|until| Instant::now() + EXPIRY_MARGIN <= until) {
-            return unknown();
+        if cached.expires_at.is_some_and(|expires_at| Instant::now() + EXPIRY_MARGIN <= expires_at) {
+            return no_matching_key();
         }
         let guard = self.refresh_lock.lock().await;
         let mut keys = self.keys.load_full();
         // Otherwise another task has fetched in the meantime, and its result is used even if it failed.
-        if Arc::ptr_eq(&keys, &known) {
+        if Arc::ptr_eq(&keys, &cached) {
             let fetched = self.fetch().await;
-            keys = Arc::new(fetched.unwrap_or_else(|reason| Keys { failure: Some(reason), ..Keys::clone(&known) }));
+            keys = Arc::new(fetched.unwrap_or_else(|reason| Keys { failure: Some(reason), ..Keys::clone(&cached) }));
             self.keys.store(keys.clone());
         }
         drop(guard);
         match &keys.failure {
-            _ if keys.signed(token) => Ok(()),
+            _ if keys.verifies(token) => Ok(()),
             Some(reason) => Err(format!("fetching keys {reason}")),
-            None => unknown(),
+            None => no_matching_key(),
         }
     }
 
     async fn fetch(&self) -> Result<Keys, String> {
-        let jwks_url = self.ready().await?;
-        let found = self.web.get(jwks_url, "").await.and_then(|document| Ok((jwks::read(&document.body)?, document)));
-        if let Some(fetches) = &self.fetches {
-            fetches.count(found.as_ref().ok().map(|(_, document)| &*document.body));
+        let jwks_url = self.ensure_discovered().await?;
+        let found =
+            self.client.get(jwks_url, "").await.and_then(|document| Ok((jwks::parse(&document.body)?, document)));
+        if let Some(fetch_metrics) = &self.fetch_metrics {
+            fetch_metrics.record(found.as_ref().ok().map(|(_, document)| &*document.body));
         }
         let (keys, document) = found?;
-        Ok(Keys { keys: keys.into(), until: Instant::now().checked_add(document.ttl), failure: None })
+        Ok(Keys { keys: keys.into(), expires_at: Instant::now().checked_add(document.ttl), failure: None })
     }
 }
 
 impl Keys {
-    fn signed(&self, token: &Signed<'_>) -> bool {
-        self.keys.iter().any(|key| key.signed(token))
+    fn verifies(&self, token: &UnverifiedToken<'_>) -> bool {
+        self.keys.iter().any(|key| key.verifies(token))
     }
 }
 
@@ -175,33 +181,33 @@ impl TokenRequirements {
     fn check(&self, issuer: &str, claims: &Claims, now: i64) -> Result<(), String> {
         let found = claims.get("iss").and_then(Value::as_str).unwrap_or_default();
         if found != issuer && (issuer, found) != GOOGLE {
-            let (wanted, found) = (quote(issuer), quote(found));
-            return Err(format!("oidc: id token issued by a different provider, expected {wanted} got {found}"));
+            let (expected, found) = (quote(issuer), quote(found));
+            return Err(format!("oidc: id token issued by a different provider, expected {expected} got {found}"));
         }
         let audiences = claims.get("aud").map(texts).transpose();
         let audiences = audiences.map_err(|reason| format!("oidc: failed to unmarshal claims: {reason}"))?;
         let audiences = audiences.unwrap_or_default();
         if !audiences.iter().any(|audience| self.audiences.contains(audience)) {
-            let wanted = match self.audiences.as_slice() {
-                [one] => quote(one),
-                several => {
-                    let mut sorted = several.to_vec();
+            let expected = match self.audiences.as_slice() {
+                [audience] => quote(audience),
+                all => {
+                    let mut sorted = all.to_vec();
                     sorted.sort();
                     format!("in {}", quoted_list(&sorted))
                 }
             };
-            return Err(format!("oidc: expected audience {wanted} got {}", quoted_list(&audiences)));
+            return Err(format!("oidc: expected audience {expected} got {}", quoted_list(&audiences)));
         }
         // Some issuers write seconds with a fraction.
         let seconds = |name: &str| Some(claims.get(name)?.as_f64()? as i64);
-        let end = seconds("exp").unwrap_or_default();
-        if end <= now {
-            return Err(format!("oidc: token is expired (Token Expiry: {})", format_time(end)));
+        let expiry = seconds("exp").unwrap_or_default();
+        if expiry <= now {
+            return Err(format!("oidc: token is expired (Token Expiry: {})", format_time(expiry)));
         }
         match seconds("nbf") {
-            Some(begin) if now + LEEWAY < begin => {
-                let (now, begin) = (format_time(now), format_time(begin));
-                Err(format!("oidc: current time {now} before the nbf (not before) time: {begin}"))
+            Some(not_before) if now + LEEWAY < not_before => {
+                let (now, not_before) = (format_time(now), format_time(not_before));
+                Err(format!("oidc: current time {now} before the nbf (not before) time: {not_before}"))
             }
             _ => Ok(()),
         }
@@ -217,13 +223,13 @@ fn format_time(seconds: i64) -> String {
 /// The token's issuer claim, unverified.
 pub(super) fn issuer_of(token: &str) -> Option<String> {
     #[derive(Deserialize)]
-    struct Named {
+    struct IssuerClaim {
         #[serde(default)]
         iss: String,
     }
     if token.split('.').count() != 3 {
         return None;
     }
-    let issuer = jwt::peek::<Named>(token)?.iss;
+    let issuer = jwt::decode_unverified::<IssuerClaim>(token)?.iss;
     Some(if issuer == GOOGLE.1 { GOOGLE.0.to_owned() } else { issuer })
 }

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use super::instrumentation::Reloads;
-use super::settings::{AnonymousUsers, Settings};
+use super::instrumentation::ReloadMetrics;
+use super::settings::{AnonymousAuthConfig, Settings};
 use super::{Issuers, are_ready, build_issuers};
 
 /// How often the file is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout for discovery of new issuers, and the retry interval.
-const TIMEOUT: Duration = Duration::from_secs(60);
+const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Runs issuer discovery before the first token arrives, and reloads the file when it changes.
@@ -25,30 +25,30 @@ pub(crate) struct Reloader {
 struct File {
     path: PathBuf,
     /// The contents last read, whether valid or not.
-    seen: Vec<u8>,
+    last_contents: Vec<u8>,
     exists: bool,
     /// The anonymous access setting, which cannot change at runtime.
-    anonymous: Option<AnonymousUsers>,
-    reloads: Reloads,
+    anonymous: Option<AnonymousAuthConfig>,
+    metrics: ReloadMetrics,
 }
 
 impl Reloader {
     /// Maintains `issuers`, which were built from `settings`.
     pub(super) fn new(issuers: Arc<Issuers>, file: Option<&Path>, settings: Settings) -> Self {
-        let Settings { text: seen, anonymous, .. } = settings;
+        let Settings { text: last_contents, anonymous, .. } = settings;
         let file = file.map(|path| {
-            let reloads = Reloads::new(&issuers.own.server, &seen);
-            File { path: path.to_owned(), seen, exists: true, anonymous, reloads }
+            let metrics = ReloadMetrics::new(&issuers.api_audiences.server, &last_contents);
+            File { path: path.to_owned(), last_contents, exists: true, anonymous, metrics }
         });
         Self { issuers, file }
     }
 
     /// Runs until there is nothing left to do.
     pub(crate) async fn run(mut self) {
-        let mut clock = interval(POLL_INTERVAL);
-        clock.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticker = interval(POLL_INTERVAL);
+        ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            clock.tick().await;
+            ticker.tick().await;
             let ready = are_ready(&self.issuers.issuers.load_full()).await;
             match &mut self.file {
                 Some(file) => file.reload(&self.issuers).await,
@@ -67,21 +67,21 @@ impl File {
                 // Log once, but keep polling.
                 if std::mem::replace(&mut self.exists, false) {
                     tracing::error!(%error, "failed to read the authentication configuration; keeping the previous one");
-                    self.reloads.count(None);
+                    self.metrics.record(None);
                 }
                 return;
             }
         };
         self.exists = true;
-        if text == self.seen {
+        if text == self.last_contents {
             return;
         }
         let new = match self.read(&text, issuers) {
             Ok(new) => new,
             Err(reason) => {
                 tracing::error!(%reason, "invalid authentication configuration; keeping the previous one");
-                self.reloads.count(None);
-                self.seen = text;
+                self.metrics.record(None);
+                self.last_contents = text;
                 return;
             }
         };
@@ -90,25 +90,25 @@ impl File {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        if timeout(TIMEOUT, discovery).await.is_err() {
+        if timeout(DISCOVERY_TIMEOUT, discovery).await.is_err() {
             tracing::error!(
                 "the new authentication configuration's issuers are unreachable; keeping the previous one for now"
             );
-            self.reloads.count(None);
+            self.metrics.record(None);
             return;
         }
         issuers.issuers.store(Arc::new(new));
         tracing::info!("reloaded the authentication configuration");
-        self.reloads.count(Some(&text));
-        self.seen = text;
+        self.metrics.record(Some(&text));
+        self.last_contents = text;
     }
 
     fn read(&self, text: &[u8], issuers: &Issuers) -> Result<Vec<super::Issuer>, String> {
         let settings = Settings::parse(text)?;
-        let created = build_issuers(&settings, &issuers.own)?;
+        let new_issuers = build_issuers(&settings, &issuers.api_audiences)?;
         if settings.anonymous != self.anonymous {
             return Err("anonymous: Forbidden: changed from initial configuration file".to_owned());
         }
-        Ok(created)
+        Ok(new_issuers)
     }
 }

@@ -38,7 +38,7 @@ pub(super) struct Rules {
 #[derive(Default)]
 pub(super) enum Source {
     #[default]
-    Nothing,
+    Unset,
     Claim {
         name: String,
         prefix: String,
@@ -55,39 +55,39 @@ pub(super) struct Condition {
 impl Rules {
     /// Maps the claims to a user. The error messages are upstream's.
     pub(super) fn user(&self, claims: &Claims) -> Result<UserInfo, String> {
-        let seen = self.object(claims);
+        let cel_claims = self.object(claims);
         let user = UserInfo {
-            name: self.name(claims, &seen)?,
-            groups: self.groups(claims, &seen)?,
-            uid: self.uid(claims, &seen)?,
-            extra: self.extra(claims, &seen)?,
+            name: self.name(claims, &cel_claims)?,
+            groups: self.groups(claims, &cel_claims)?,
+            uid: self.uid(claims, &cel_claims)?,
+            extra: self.extra(claims, &cel_claims)?,
         };
-        for (claim, wanted) in &self.required {
+        for (claim, required) in &self.required {
             if !claims.contains_key(claim) {
                 return Err(format!("oidc: required claim {claim} not present in ID token"));
             }
             let found = text(claims.get(claim)).map_err(|reason| format!("oidc: parse claim {claim}: {reason}"))?;
-            if found != *wanted {
-                let values = format!("Got = {found}, want = {wanted}");
+            if found != *required {
+                let values = format!("Got = {found}, want = {required}");
                 return Err(format!("oidc: required claim {claim} value does not match. {values}"));
             }
         }
-        hold(&self.claims, "claims", &seen)
+        check_conditions(&self.claims, "claims", &cel_claims)
             .map_err(|reason| format!("oidc: error evaluating claim validation expression: {reason}"))?;
         if !self.users.is_empty() {
             let rendered = json!({"username": user.name, "uid": user.uid, "groups": user.groups, "extra": user.extra});
-            hold(&self.users, "user", &self.value(&rendered))
+            check_conditions(&self.users, "user", &self.value(&rendered))
                 .map_err(|reason| format!("oidc: error evaluating user info validation rule: {reason}"))?;
         }
         Ok(user)
     }
 
-    fn name(&self, claims: &Claims, seen: &Cel) -> Result<String, String> {
+    fn name(&self, claims: &Claims, cel_claims: &Cel) -> Result<String, String> {
         let (name, prefix) = match &self.username {
             Source::Claim { name, prefix } => (name, prefix),
             Source::Expression(program) => {
                 let failed = |reason: String| format!("oidc: error evaluating username claim expression: {reason}");
-                return match evaluate(program, "claims", seen).map_err(failed)? {
+                return match evaluate(program, "claims", cel_claims).map_err(failed)? {
                     Cel::String(text) if text.is_empty() => {
                         Err("oidc: empty username via CEL expression is not allowed".to_owned())
                     }
@@ -95,7 +95,7 @@ impl Rules {
                     _ => Err(failed("username claim expression must return a string".to_owned())),
                 };
             }
-            Source::Nothing => return Err("oidc: no username claim or expression is configured".to_owned()),
+            Source::Unset => return Err("oidc: no username claim or expression is configured".to_owned()),
         };
         let found = text(claims.get(name))
             .map_err(|reason| format!("oidc: parse username claims {}: {reason}", quote(name)))?;
@@ -112,30 +112,30 @@ impl Rules {
         Ok(format!("{prefix}{found}"))
     }
 
-    fn groups(&self, claims: &Claims, seen: &Cel) -> Result<Vec<String>, String> {
+    fn groups(&self, claims: &Claims, cel_claims: &Cel) -> Result<Vec<String>, String> {
         match &self.groups {
-            Source::Nothing => Ok(Vec::new()),
+            Source::Unset => Ok(Vec::new()),
             Source::Claim { name, prefix } => {
                 let Some(found) = claims.get(name) else { return Ok(Vec::new()) };
                 let found =
                     texts(found).map_err(|reason| format!("oidc: parse groups claim {}: {reason}", quote(name)))?;
                 Ok(found.into_iter().map(|group| format!("{prefix}{group}")).collect())
             }
-            Source::Expression(program) => evaluate(program, "claims", seen)
+            Source::Expression(program) => evaluate(program, "claims", cel_claims)
                 .and_then(|found| result_strings(&found))
                 .map_err(|reason| format!("oidc: error evaluating group claim expression: {reason}")),
         }
     }
 
-    fn uid(&self, claims: &Claims, seen: &Cel) -> Result<String, String> {
+    fn uid(&self, claims: &Claims, cel_claims: &Cel) -> Result<String, String> {
         match &self.uid {
-            Source::Nothing => Ok(String::new()),
+            Source::Unset => Ok(String::new()),
             Source::Claim { name, .. } => {
                 text(claims.get(name)).map_err(|reason| format!("oidc: parse uid claim {}: {reason}", quote(name)))
             }
             Source::Expression(program) => {
                 let failed = |reason: String| format!("oidc: error evaluating uid claim expression: {reason}");
-                match evaluate(program, "claims", seen).map_err(failed)? {
+                match evaluate(program, "claims", cel_claims).map_err(failed)? {
                     Cel::String(text) => Ok(text.to_string()),
                     _ => Err(failed("uid claim expression must return a string".to_owned())),
                 }
@@ -143,13 +143,13 @@ impl Rules {
         }
     }
 
-    fn extra(&self, claims: &Claims, seen: &Cel) -> Result<BTreeMap<String, Vec<String>>, String> {
+    fn extra(&self, claims: &Claims, cel_claims: &Cel) -> Result<BTreeMap<String, Vec<String>>, String> {
         let mut found = BTreeMap::new();
         if let Some(id) = claims.get("jti").and_then(Value::as_str).filter(|id| !id.is_empty()) {
             found.insert(extra::CREDENTIAL_ID.to_owned(), vec![format!("JTI={id}")]);
         }
         for (key, program) in &self.extra {
-            let values = result_strings(&evaluate(program, "claims", seen)?).map_err(|reason| {
+            let values = result_strings(&evaluate(program, "claims", cel_claims)?).map_err(|reason| {
                 format!("oidc: error evaluating extra claim expression: {}: {reason}", program.source())
             })?;
             if !values.is_empty() {
@@ -175,9 +175,9 @@ impl Rules {
         for (name, field) in fields {
             let field = self.value(field);
             if self.escaped
-                && let Some(written) = escape(name)
+                && let Some(escaped_name) = escape(name)
             {
-                entries.insert(Key::String(written.into()), field.clone());
+                entries.insert(Key::String(escaped_name.into()), field.clone());
             }
             // An escaped name refers to the unescaped field, even if a field with that literal name exists.
             if !self.escaped || unescape(name).is_none() {
@@ -195,7 +195,7 @@ fn evaluate(program: &Program, name: &str, value: &Cel) -> Result<Cel, String> {
 }
 
 /// Checks that all conditions are true, or returns the message of the first that is not.
-fn hold(conditions: &[Condition], name: &str, value: &Cel) -> Result<(), String> {
+fn check_conditions(conditions: &[Condition], name: &str, value: &Cel) -> Result<(), String> {
     let found = conditions.iter().map(|condition| evaluate(&condition.program, name, value));
     let found: Vec<Cel> = found.collect::<Result<_, _>>()?;
     for (Condition { program, message }, found) in conditions.iter().zip(found) {
@@ -283,25 +283,28 @@ mod tests {
             "nbf": 1_703_232_000, "roles": "user,admin", "sub": "auth", "tenant": "72f988bf-86f1-41af-91ab-2d7cd011db4a",
             "username": "foo", "hd": "example.com",
         });
-        let created = user(jwt.clone(), claims.clone()).unwrap();
-        assert_eq!((created.name.as_str(), created.uid.as_str()), ("foo:external-user", "auth"));
-        assert_eq!(created.groups, ["user", "admin"]);
-        assert_eq!(created.extra["example.com/tenant"], ["72f988bf-86f1-41af-91ab-2d7cd011db4a"]);
-        assert!(created.extra[extra::CREDENTIAL_ID][0].starts_with("JTI=7c33"));
-        let with = |name: &str, value: Value| {
+        let mapped = user(jwt.clone(), claims.clone()).unwrap();
+        assert_eq!((mapped.name.as_str(), mapped.uid.as_str()), ("foo:external-user", "auth"));
+        assert_eq!(mapped.groups, ["user", "admin"]);
+        assert_eq!(mapped.extra["example.com/tenant"], ["72f988bf-86f1-41af-91ab-2d7cd011db4a"]);
+        assert!(mapped.extra[extra::CREDENTIAL_ID][0].starts_with("JTI=7c33"));
+        let with_claim = |name: &str, value: Value| {
             let mut claims = claims.clone();
             claims[name] = value;
             user(jwt.clone(), claims).unwrap_err()
         };
         assert_eq!(
-            with("hd", json!("other")),
+            with_claim("hd", json!("other")),
             "oidc: error evaluating claim validation expression: validation expression 'claims.hd == 'example.com'' failed: the hosted \
              domain name must be example.com"
         );
-        assert!(with("nbf", json!(0)).ends_with("failed: total token lifetime must not exceed 24 hours"));
-        assert!(with("username", json!("system:a")).ends_with("failed: username cannot use reserved system: prefix"));
+        assert!(with_claim("nbf", json!(0)).ends_with("failed: total token lifetime must not exceed 24 hours"));
         assert!(
-            with("username", json!(1)).starts_with("oidc: error evaluating username claim expression: expression '")
+            with_claim("username", json!("system:a")).ends_with("failed: username cannot use reserved system: prefix")
+        );
+        assert!(
+            with_claim("username", json!(1))
+                .starts_with("oidc: error evaluating username claim expression: expression '")
         );
     }
 
@@ -314,20 +317,20 @@ mod tests {
         });
         let claims =
             json!({"email": "jane@example.com", "email_verified": true, "groups": "one", "sub": "1", "hd": "a"});
-        let created = user(jwt.clone(), claims.clone()).unwrap();
-        assert_eq!((created.name.as_str(), created.uid.as_str()), ("o:jane@example.com", "1"));
-        assert_eq!(created.groups, ["g:one"]);
-        let with = |name: &str, value: Value| {
+        let mapped = user(jwt.clone(), claims.clone()).unwrap();
+        assert_eq!((mapped.name.as_str(), mapped.uid.as_str()), ("o:jane@example.com", "1"));
+        assert_eq!(mapped.groups, ["g:one"]);
+        let with_claim = |name: &str, value: Value| {
             let mut claims = claims.clone();
             claims[name] = value;
             user(jwt.clone(), claims)
         };
-        assert_eq!(with("groups", json!(["a", "b"])).unwrap().groups, ["g:a", "g:b"]);
-        assert_eq!(with("email_verified", json!(false)).unwrap_err(), "oidc: email not verified");
+        assert_eq!(with_claim("groups", json!(["a", "b"])).unwrap().groups, ["g:a", "g:b"]);
+        assert_eq!(with_claim("email_verified", json!(false)).unwrap_err(), "oidc: email not verified");
         let reason = "oidc: required claim hd value does not match. Got = b, want = a";
-        assert_eq!(with("hd", json!("b")).unwrap_err(), reason);
-        let anonymous = user(jwt, json!({"hd": "a"})).unwrap_err();
-        assert_eq!(anonymous, "oidc: parse username claims \"email\": claim not present");
+        assert_eq!(with_claim("hd", json!("b")).unwrap_err(), reason);
+        let error = user(jwt, json!({"hd": "a"})).unwrap_err();
+        assert_eq!(error, "oidc: parse username claims \"email\": claim not present");
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::auth::anonymous::Anonymous;
-use crate::document::strict;
+use crate::document::parse_strict;
 
 const KIND: &str = "AuthenticationConfiguration";
 const VERSIONS: [&str; 3] =
@@ -14,7 +14,7 @@ const VERSIONS: [&str; 3] =
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct Settings {
     pub(crate) jwt: Vec<Jwt>,
-    pub(crate) anonymous: Option<AnonymousUsers>,
+    pub(crate) anonymous: Option<AnonymousAuthConfig>,
     /// The source text.
     #[serde(skip)]
     pub(crate) text: Vec<u8>,
@@ -63,7 +63,7 @@ pub(crate) struct UserRule {
 pub(crate) struct Mappings {
     pub(crate) username: Mapping,
     pub(crate) groups: Mapping,
-    pub(crate) uid: PlainMapping,
+    pub(crate) uid: ClaimOrExpression,
     pub(crate) extra: Vec<ExtraMapping>,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Mapping {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct PlainMapping {
+pub(crate) struct ClaimOrExpression {
     pub(crate) claim: String,
     pub(crate) expression: String,
 }
@@ -93,7 +93,7 @@ pub(crate) struct ExtraMapping {
 /// The anonymous access settings.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct AnonymousUsers {
+pub(crate) struct AnonymousAuthConfig {
     pub(crate) enabled: bool,
     pub(crate) conditions: Vec<Condition>,
 }
@@ -110,18 +110,18 @@ impl Settings {
         if text.is_empty() {
             return Err("empty config data".to_owned());
         }
-        let settings: Self = strict(text, KIND, &VERSIONS)?;
+        let settings: Self = parse_strict(text, KIND, &VERSIONS)?;
         Ok(Self { text: text.to_vec(), ..settings })
     }
 }
 
-impl From<&AnonymousUsers> for Anonymous {
-    fn from(settings: &AnonymousUsers) -> Self {
+impl From<&AnonymousAuthConfig> for Anonymous {
+    fn from(settings: &AnonymousAuthConfig) -> Self {
         match settings {
-            AnonymousUsers { enabled: false, .. } => Self::Disabled,
-            AnonymousUsers { conditions, .. } if conditions.is_empty() => Self::AllPaths,
-            AnonymousUsers { conditions, .. } => {
-                Self::At(conditions.iter().map(|condition| condition.path.clone()).collect())
+            AnonymousAuthConfig { enabled: false, .. } => Self::Disabled,
+            AnonymousAuthConfig { conditions, .. } if conditions.is_empty() => Self::AllPaths,
+            AnonymousAuthConfig { conditions, .. } => {
+                Self::Paths(conditions.iter().map(|condition| condition.path.clone()).collect())
             }
         }
     }

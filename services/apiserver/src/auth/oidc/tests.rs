@@ -30,7 +30,7 @@ fn new_key() -> Arc<SigningKey> {
 async fn issuer(key: &Arc<SigningKey>) -> (TestServer, Keys) {
     let keys: Keys = Arc::new(Mutex::new(vec![key.verifying().jwk().unwrap()]));
     let (published, key) = (keys.clone(), key.clone());
-    let server = TestServer::start(move |origin, requests| match requests.path.as_str() {
+    let server = TestServer::start(move |origin, request| match request.path.as_str() {
         "/.well-known/openid-configuration" | "/elsewhere" => {
             (200, json!({"issuer": origin, "jwks_uri": format!("{origin}/keys")}).to_string())
         }
@@ -42,19 +42,19 @@ async fn issuer(key: &Arc<SigningKey>) -> (TestServer, Keys) {
 }
 
 /// Jane's token, with these extra claims.
-fn token(key: &SigningKey, issuer: &str, more: &Value) -> String {
-    let end = jiff::Timestamp::now().as_second() + 600;
-    let mut claims = json!({"iss": issuer, "aud": "kubernetes", "exp": end, "sub": "jane"});
-    for (name, value) in more.as_object().unwrap() {
+fn token(key: &SigningKey, issuer: &str, extra: &Value) -> String {
+    let expiry = jiff::Timestamp::now().as_second() + 600;
+    let mut claims = json!({"iss": issuer, "aud": "kubernetes", "exp": expiry, "sub": "jane"});
+    for (name, value) in extra.as_object().unwrap() {
         claims[name.as_str()] = value.clone();
     }
     jwt::encode(&claims, key).unwrap()
 }
 
 fn authenticator(flags: &[String]) -> Authenticator {
-    let program = "trireme-apiserver".to_owned();
-    let config = Config::try_parse_from(std::iter::once(&program).chain(flags)).unwrap();
-    let reader: Arc<dyn Reader> = Objects::of([]);
+    let binary = "trireme-apiserver".to_owned();
+    let config = Config::try_parse_from(std::iter::once(&binary).chain(flags)).unwrap();
+    let reader: Arc<dyn Reader> = Objects::new([]);
     let tasks = Tasks::new(CancellationToken::new());
     let clients = Clients::new(reader.clone());
     build(&config, &reader, Registry::builtin(), &clients, &tasks, "apiserver-1").unwrap().authenticator
@@ -66,51 +66,48 @@ async fn trusts_the_issuer_from_flags() {
     let key = new_key();
     let (server, published) = issuer(&key).await;
     let (url, dir) = (server.origin.as_str(), tempfile::tempdir().unwrap());
-    let authority = dir.path().join("ca.crt");
-    std::fs::write(&authority, &server.authority).unwrap();
+    let ca_file = dir.path().join("ca.crt");
+    std::fs::write(&ca_file, &server.ca_pem).unwrap();
     let authenticator = authenticator(&[
         format!("--oidc-issuer-url={url}"),
-        format!("--oidc-ca-file={}", authority.display()),
+        format!("--oidc-ca-file={}", ca_file.display()),
         "--oidc-client-id=kubernetes".to_owned(),
         "--oidc-groups-claim=groups".to_owned(),
         "--oidc-groups-prefix=oidc:".to_owned(),
         "--oidc-signing-algs=ES256".to_owned(),
     ]);
-    let owner = async |token: String| authenticator.token(&token, &[]).await.map(|proven| proven.user);
+    let user_of = async |token: String| authenticator.token(&token, &[]).await.map(|authn| authn.user);
 
-    let jane = owner(token(&key, url, &json!({"groups": ["dev"]}))).await.unwrap();
+    let jane = user_of(token(&key, url, &json!({"groups": ["dev"]}))).await.unwrap();
     assert_eq!((jane.name, jane.groups), (format!("{url}#jane"), vec!["oidc:dev".to_owned()]));
     let sources = json!({"s": {"endpoint": format!("{url}/groups"), "access_token": "secret"}});
-    let far = json!({"_claim_names": {"groups": "s"}, "_claim_sources": sources});
-    assert_eq!(owner(token(&key, url, &far)).await.unwrap().groups, ["oidc:far"]);
+    let distributed = json!({"_claim_names": {"groups": "s"}, "_claim_sources": sources});
+    assert_eq!(user_of(token(&key, url, &distributed)).await.unwrap().groups, ["oidc:far"]);
     assert!(
-        server
-            .requests()
-            .iter()
-            .any(|requests| requests.path == "/groups" && requests.authorization == "Bearer secret")
+        server.requests().iter().any(|request| request.path == "/groups" && request.authorization == "Bearer secret")
     );
 
     for (claims, reason) in [
         (json!({"exp": 1}), "oidc: token is expired (Token Expiry: 1970-01-01 00:00:01 +0000 UTC)"),
         (json!({"aud": ["others"]}), "oidc: expected audience \"kubernetes\" got [\"others\"]"),
     ] {
-        let rejected = owner(token(&key, url, &claims)).await.unwrap_err();
+        let rejected = user_of(token(&key, url, &claims)).await.unwrap_err();
         assert_eq!(rejected, format!("oidc: verify token: {reason}"));
     }
-    assert_eq!(owner(token(&key, "https://other", &json!({}))).await.unwrap_err(), "invalid bearer token");
+    assert_eq!(user_of(token(&key, "https://other", &json!({}))).await.unwrap_err(), "invalid bearer token");
 
     let new = new_key();
     let signed = token(&new, url, &json!({}));
     let reason = "oidc: verify token: failed to verify signature: failed to verify id token signature";
-    assert_eq!(owner(signed.clone()).await.unwrap_err(), reason);
+    assert_eq!(user_of(signed.clone()).await.unwrap_err(), reason);
     published.lock().push(new.verifying().jwk().unwrap());
-    assert!(owner(signed).await.is_ok(), "an unknown key triggers a refresh");
+    assert!(user_of(signed).await.is_ok(), "an unknown key triggers a refresh");
 }
 
 /// As in go-oidc, callers share an in-flight fetch whether it succeeds or fails.
 #[tokio::test]
 async fn waiters_share_a_failed_key_fetch() {
-    let server = TestServer::start(|origin, requests| match requests.path.as_str() {
+    let server = TestServer::start(|origin, request| match request.path.as_str() {
         "/.well-known/openid-configuration" => {
             (200, json!({"issuer": origin, "jwks_uri": format!("{origin}/keys")}).to_string())
         }
@@ -118,11 +115,11 @@ async fn waiters_share_a_failed_key_fetch() {
     })
     .await;
     let dir = tempfile::tempdir().unwrap();
-    let authority = dir.path().join("ca.crt");
-    std::fs::write(&authority, &server.authority).unwrap();
+    let ca_file = dir.path().join("ca.crt");
+    std::fs::write(&ca_file, &server.ca_pem).unwrap();
     let authenticator = authenticator(&[
         format!("--oidc-issuer-url={}", server.origin),
-        format!("--oidc-ca-file={}", authority.display()),
+        format!("--oidc-ca-file={}", ca_file.display()),
         "--oidc-client-id=kubernetes".to_owned(),
         "--oidc-signing-algs=ES256".to_owned(),
     ]);
@@ -132,16 +129,16 @@ async fn waiters_share_a_failed_key_fetch() {
     for rejected in [first.unwrap_err(), second.unwrap_err()] {
         assert!(rejected.contains("failed to verify signature: fetching keys Get "), "{rejected}");
     }
-    assert_eq!(server.requests().iter().filter(|requests| requests.path == "/keys").count(), 1);
+    assert_eq!(server.requests().iter().filter(|request| request.path == "/keys").count(), 1);
 }
 
 #[tokio::test]
-async fn the_file_is_read_again_when_it_changes() {
+async fn reloads_the_file_on_change() {
     let (first, second) = (new_key(), new_key());
-    let ((one, _), (two, _)) = (issuer(&first).await, issuer(&second).await);
-    let written = |server: &TestServer| {
+    let ((first_server, _), (second_server, _)) = (issuer(&first).await, issuer(&second).await);
+    let config_for = |server: &TestServer| {
         let issuer = json!({
-            "url": server.origin, "discoveryURL": format!("{}/elsewhere", server.origin), "certificateAuthority": server.authority,
+            "url": server.origin, "discoveryURL": format!("{}/elsewhere", server.origin), "certificateAuthority": server.ca_pem,
             "audiences": ["a", "kubernetes"], "audienceMatchPolicy": "MatchAny",
         });
         let jwt = json!([{"issuer": issuer, "claimMappings": {"username": {"expression": "claims.sub + '@site'"}}}]);
@@ -152,31 +149,32 @@ async fn the_file_is_read_again_when_it_changes() {
     };
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("authentication.yaml");
-    std::fs::write(&file, written(&one)).unwrap();
+    std::fs::write(&file, config_for(&first_server)).unwrap();
     let authenticator = authenticator(&[format!("--authentication-config={}", file.display())]);
 
-    let (ours, theirs) = (token(&first, &one.origin, &json!({})), token(&second, &two.origin, &json!({})));
-    assert_eq!(authenticator.token(&ours, &[]).await.unwrap().user.name, "jane@site");
-    assert_eq!(authenticator.token(&theirs, &[]).await.unwrap_err(), "invalid bearer token");
+    let (first_token, second_token) =
+        (token(&first, &first_server.origin, &json!({})), token(&second, &second_server.origin, &json!({})));
+    assert_eq!(authenticator.token(&first_token, &[]).await.unwrap().user.name, "jane@site");
+    assert_eq!(authenticator.token(&second_token, &[]).await.unwrap_err(), "invalid bearer token");
     assert!(authenticator.authenticate(&Credentials::default(), "/livez").await.is_ok());
     assert_eq!(authenticator.authenticate(&Credentials::default(), "/api").await.unwrap_err().code(), 401);
 
-    std::fs::write(&file, written(&two)).unwrap();
-    let check = async || authenticator.token(&theirs, &[]).await.ok();
+    std::fs::write(&file, config_for(&second_server)).unwrap();
+    let check = async || authenticator.token(&second_token, &[]).await.ok();
     poll::found("the new issuer", poll::TIMEOUT, check).await.unwrap();
     // Use a new token, because results are cached for a few seconds.
-    let ours = token(&first, &one.origin, &json!({"jti": "new"}));
-    assert_eq!(authenticator.token(&ours, &[]).await.unwrap_err(), "invalid bearer token");
+    let first_token = token(&first, &first_server.origin, &json!({"jti": "new"}));
+    assert_eq!(authenticator.token(&first_token, &[]).await.unwrap_err(), "invalid bearer token");
 }
 
 #[test]
-fn flags_and_file_exclude_each_other() {
-    let rejected = |flags: &[&str]| {
+fn flags_and_file_are_mutually_exclusive() {
+    let error_for = |flags: &[&str]| {
         let config = Config::try_parse_from(["trireme-apiserver"].iter().chain(flags)).unwrap();
         config.tokens.settings().unwrap_err().to_string()
     };
     let reason = "oidc-issuer-url and oidc-client-id must be specified together when any oidc-* flags are set";
-    assert_eq!(rejected(&["--oidc-issuer-url=https://a"]), reason);
+    assert_eq!(error_for(&["--oidc-issuer-url=https://a"]), reason);
     let reason = "authentication-config file and oidc-* flags are mutually exclusive";
-    assert_eq!(rejected(&["--authentication-config=a", "--oidc-client-id=b"]), reason);
+    assert_eq!(error_for(&["--authentication-config=a", "--oidc-client-id=b"]), reason);
 }

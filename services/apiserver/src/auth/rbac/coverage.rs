@@ -1,7 +1,7 @@
-//! Checks whether held rules cover requested ones, and formats the missing permissions.
+//! Checks whether a user's rules cover requested ones, and formats the missing permissions.
 //!
 //! A rule grants the product of its lists, so a few kilobytes can describe billions of permissions. Upstream enumerates
-//! them. Here the product is searched with only the held rules that still apply, and a search that takes too long is
+//! them. Here the product is searched with only the user's rules that still apply, and a search that takes too long is
 //! rejected.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use crate::contract::user::quoted_list;
 /// The maximum number of short-string comparisons in one check.
 const MAX_COMPARISONS: usize = 10_000_000;
 /// The number of bytes that count as one short string.
-const WORD: usize = 64;
+const SHORT_STRING_BYTES: usize = 64;
 /// The maximum size, in bytes, of the reported missing permissions.
 const MAX_REPORTED_BYTES: usize = 1 << 20;
 const TRUNCATED: &str =
@@ -36,7 +36,7 @@ struct Walk {
 
 /// One of a rule's lists.
 #[derive(Clone, Copy)]
-enum List {
+enum RuleField {
     Groups,
     Resources,
     Verbs,
@@ -44,19 +44,19 @@ enum List {
     Urls,
 }
 
-/// Checks that `held` covers `wanted`. Each individual permission must be covered by a single rule.
-pub(crate) fn covers(held: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), Uncovered> {
-    use List::{Groups, Names, Resources, Urls, Verbs};
-    let held: Vec<_> = held.iter().collect();
-    let of_all_names: Vec<_> = held.iter().copied().filter(|rule| rule.resource_names.is_empty()).collect();
+/// Checks that `granted` covers `requested`. Each individual permission must be covered by a single rule.
+pub(crate) fn covers(granted: &[PolicyRule], requested: &[PolicyRule]) -> Result<(), Uncovered> {
+    use RuleField::{Groups, Names, Resources, Urls, Verbs};
+    let granted: Vec<_> = granted.iter().collect();
+    let unnamed_rules: Vec<_> = granted.iter().copied().filter(|rule| rule.resource_names.is_empty()).collect();
     let mut walk = Walk { comparisons_left: MAX_COMPARISONS, bytes_left: MAX_REPORTED_BYTES, missing: Vec::new() };
-    let walked = wanted.iter().try_for_each(|rule| {
+    let walked = requested.iter().try_for_each(|rule| {
         if rule.resource_names.is_empty() {
-            walk.through(rule, &[Groups, Resources, Verbs], &of_all_names, &mut Vec::new())?;
+            walk.visit(rule, &[Groups, Resources, Verbs], &unnamed_rules, &mut Vec::new())?;
         } else {
-            walk.through(rule, &[Groups, Resources, Verbs, Names], &held, &mut Vec::new())?;
+            walk.visit(rule, &[Groups, Resources, Verbs, Names], &granted, &mut Vec::new())?;
         }
-        walk.through(rule, &[Urls, Verbs], &of_all_names, &mut Vec::new())
+        walk.visit(rule, &[Urls, Verbs], &unnamed_rules, &mut Vec::new())
     });
     let is_complete = walked.is_some();
     if is_complete && walk.missing.is_empty() { Ok(()) } else { Err(Uncovered { rules: walk.missing, is_complete }) }
@@ -65,42 +65,42 @@ pub(crate) fn covers(held: &[PolicyRule], wanted: &[PolicyRule]) -> Result<(), U
 // === impl Walk ===
 
 impl Walk {
-    /// Traverses the cross product of these lists of a rule. `held` are the rules that cover the values `chosen` so
-    /// far.
-    fn through<'a>(
+    /// Traverses the cross product of these lists of a rule. `granted` are the rules that cover the values `selected`
+    /// so far.
+    fn visit<'a>(
         &mut self,
-        wanted: &'a PolicyRule,
-        lists: &[List],
-        held: &[&PolicyRule],
-        chosen: &mut Vec<(List, &'a str)>,
+        requested: &'a PolicyRule,
+        lists: &[RuleField],
+        granted: &[&PolicyRule],
+        selected: &mut Vec<(RuleField, &'a str)>,
     ) -> Option<()> {
         let Some((&list, rest)) = lists.split_first() else {
-            return if held.is_empty() { self.miss(chosen) } else { Some(()) };
+            return if granted.is_empty() { self.record_missing(selected) } else { Some(()) };
         };
-        for word in list.of(wanted) {
-            let words: usize =
-                held.iter().map(|rule| 1 + list.of(rule).iter().map(|own| weight(own)).sum::<usize>()).sum();
-            self.comparisons_left = self.comparisons_left.checked_sub(words + weight(word) * (1 + held.len()))?;
-            let fitting: Vec<_> = held.iter().copied().filter(|rule| list.covers(rule, word)).collect();
-            chosen.push((list, word));
-            self.through(wanted, rest, &fitting, chosen)?;
-            chosen.pop();
+        for value in list.values(requested) {
+            let cost: usize =
+                granted.iter().map(|rule| 1 + list.values(rule).iter().map(|entry| weight(entry)).sum::<usize>()).sum();
+            self.comparisons_left = self.comparisons_left.checked_sub(cost + weight(value) * (1 + granted.len()))?;
+            let covering: Vec<_> = granted.iter().copied().filter(|rule| list.covers(rule, value)).collect();
+            selected.push((list, value));
+            self.visit(requested, rest, &covering, selected)?;
+            selected.pop();
         }
         Some(())
     }
 
-    fn miss(&mut self, chosen: &[(List, &str)]) -> Option<()> {
+    fn record_missing(&mut self, selected: &[(RuleField, &str)]) -> Option<()> {
         let mut rule = PolicyRule::default();
-        for &(list, word) in chosen {
-            self.bytes_left = self.bytes_left.checked_sub(weight(word) * WORD)?;
-            let words = match list {
-                List::Groups => &mut rule.api_groups,
-                List::Resources => &mut rule.resources,
-                List::Verbs => &mut rule.verbs,
-                List::Names => &mut rule.resource_names,
-                List::Urls => &mut rule.non_resource_urls,
+        for &(list, value) in selected {
+            self.bytes_left = self.bytes_left.checked_sub(weight(value) * SHORT_STRING_BYTES)?;
+            let values = match list {
+                RuleField::Groups => &mut rule.api_groups,
+                RuleField::Resources => &mut rule.resources,
+                RuleField::Verbs => &mut rule.verbs,
+                RuleField::Names => &mut rule.resource_names,
+                RuleField::Urls => &mut rule.non_resource_urls,
             };
-            words.push(word.to_owned());
+            values.push(value.to_owned());
         }
         self.missing.push(rule);
         Some(())
@@ -108,14 +108,14 @@ impl Walk {
 }
 
 /// How many short strings this one counts as.
-fn weight(word: &str) -> usize {
-    1 + word.len() / WORD
+fn weight(value: &str) -> usize {
+    1 + value.len() / SHORT_STRING_BYTES
 }
 
-// === impl List ===
+// === impl RuleField ===
 
-impl List {
-    fn of(self, rule: &PolicyRule) -> &[String] {
+impl RuleField {
+    fn values(self, rule: &PolicyRule) -> &[String] {
         match self {
             Self::Groups => &rule.api_groups,
             Self::Resources => &rule.resources,
@@ -125,17 +125,18 @@ impl List {
         }
     }
 
-    /// Whether this list of a held rule covers a value. Follows upstream's `ruleCovers`.
-    fn covers(self, held: &PolicyRule, word: &str) -> bool {
-        let mut words = self.of(held).iter();
+    /// Whether this list of a granted rule covers a value. Follows upstream's `ruleCovers`.
+    fn covers(self, granted: &PolicyRule, value: &str) -> bool {
+        let mut entries = self.values(granted).iter();
         match self {
-            Self::Groups | Self::Verbs => words.any(|own| own == "*" || own == word),
+            Self::Groups | Self::Verbs => entries.any(|entry| entry == "*" || entry == value),
             Self::Resources => {
-                let sub = word.split_once('/').map(|(_, sub)| sub);
-                words.any(|own| own == "*" || own == word || (sub.is_some() && own.strip_prefix("*/") == sub))
+                let sub = value.split_once('/').map(|(_, sub)| sub);
+                entries
+                    .any(|entry| entry == "*" || entry == value || (sub.is_some() && entry.strip_prefix("*/") == sub))
             }
-            Self::Names => held.resource_names.is_empty() || words.any(|own| own == word),
-            Self::Urls => words.any(|own| matches_url(own, word)),
+            Self::Names => granted.resource_names.is_empty() || entries.any(|entry| entry == value),
+            Self::Urls => entries.any(|entry| matches_url(entry, value)),
         }
     }
 }
@@ -152,7 +153,7 @@ impl Uncovered {
             if rule.non_resource_urls.is_empty() {
                 let key = (rule.api_groups.clone(), rule.resources.clone(), rule.resource_names.clone());
                 match simple.get_mut(&key) {
-                    Some(known) => known.verbs.extend(rule.verbs.iter().cloned()),
+                    Some(merged) => merged.verbs.extend(rule.verbs.iter().cloned()),
                     None => _ = simple.insert(key, rule.clone()),
                 }
             } else {
@@ -187,13 +188,13 @@ mod tests {
     }
 
     #[test]
-    fn held_permissions_are_covered() {
-        let held = [rule(&["get", "list"], &[""], &["pods", "*/scale"]), rule(&["*"], &["apps"], &["*"])];
+    fn granted_permissions_are_covered() {
+        let granted = [rule(&["get", "list"], &[""], &["pods", "*/scale"]), rule(&["*"], &["apps"], &["*"])];
         assert_eq!(
-            covers(&held, &[rule(&["list"], &[""], &["pods"]), rule(&["create"], &["apps"], &["deployments"])]),
+            covers(&granted, &[rule(&["list"], &[""], &["pods"]), rule(&["create"], &["apps"], &["deployments"])]),
             Ok(())
         );
-        assert_eq!(covers(&held, &[rule(&["get"], &[""], &["replicationcontrollers/scale"])]), Ok(()));
+        assert_eq!(covers(&granted, &[rule(&["get"], &[""], &["replicationcontrollers/scale"])]), Ok(()));
     }
 
     #[test]
@@ -212,9 +213,9 @@ mod tests {
 
     #[test]
     fn huge_rules_are_not_expanded() {
-        let words = ["a"; 1000];
-        for held in [vec![], vec![rule(&["*"], &["*"], &["*"])]] {
-            let lines = covers(&held, &[rule(&words, &words, &words)]).unwrap_err().lines();
+        let values = ["a"; 1000];
+        for granted in [vec![], vec![rule(&["*"], &["*"], &["*"])]] {
+            let lines = covers(&granted, &[rule(&values, &values, &values)]).unwrap_err().lines();
             assert_eq!(lines.last().unwrap(), TRUNCATED);
             assert!(lines.concat().len() < MAX_REPORTED_BYTES);
         }

@@ -63,7 +63,7 @@ struct Role {
     rules: Vec<PolicyRule>,
     labels: BTreeMap<String, String>,
     /// Its aggregation selectors; usually empty.
-    gathers: Vec<Selector>,
+    aggregation_selectors: Vec<Selector>,
     revision: i64,
 }
 
@@ -82,7 +82,7 @@ struct Bindings {
 pub(crate) struct Index {
     roles: HashMap<Key, Arc<Role>>,
     /// The current rules of aggregated cluster roles. A controller writes them to the objects later.
-    gathered: HashMap<String, Vec<PolicyRule>>,
+    aggregated: HashMap<String, Vec<PolicyRule>>,
     cluster: Bindings,
     namespaces: HashMap<String, Bindings>,
     bindings: HashMap<Key, Arc<Binding>>,
@@ -101,33 +101,35 @@ impl Index {
         let mut next = Self::default();
         for stored in cluster_roles.iter().chain(roles) {
             let key = key(stored);
-            let known = self.roles.get(&key).filter(|role| role.revision == stored.revision);
-            next.roles.insert(key, known.cloned().unwrap_or_else(|| Arc::new(Role::read(stored))));
+            let existing = self.roles.get(&key).filter(|role| role.revision == stored.revision);
+            next.roles.insert(key, existing.cloned().unwrap_or_else(|| Arc::new(Role::read(stored))));
         }
         for stored in cluster_bindings.iter().chain(bindings) {
             let key = key(stored);
-            let known = self.bindings.get(&key).filter(|binding| binding.revision == stored.revision);
-            let binding = known.cloned().unwrap_or_else(|| Arc::new(Binding::read(stored)));
-            let location = match &binding.scope {
+            let existing = self.bindings.get(&key).filter(|binding| binding.revision == stored.revision);
+            let binding = existing.cloned().unwrap_or_else(|| Arc::new(Binding::read(stored)));
+            let scoped = match &binding.scope {
                 Scope::Cluster => &mut next.cluster,
                 Scope::Namespace(namespace) => next.namespaces.entry(namespace.clone()).or_default(),
             };
-            location.add(binding.clone());
+            scoped.add(binding.clone());
             next.bindings.insert(key, binding);
         }
-        let gatherers =
-            next.roles.iter().filter(|((namespace, _), role)| namespace.is_empty() && !role.gathers.is_empty());
-        let names: Vec<String> = gatherers.map(|((_, name), _)| name.clone()).collect();
+        let aggregating = next
+            .roles
+            .iter()
+            .filter(|((namespace, _), role)| namespace.is_empty() && !role.aggregation_selectors.is_empty());
+        let names: Vec<String> = aggregating.map(|((_, name), _)| name.clone()).collect();
         for name in names {
             let mut rules = Vec::new();
-            next.gather(&name, &mut HashSet::new(), &mut rules);
-            next.gathered.insert(name, rules);
+            next.aggregate(&name, &mut HashSet::new(), &mut rules);
+            next.aggregated.insert(name, rules);
         }
         next
     }
 
     /// Adds the rules of a cluster role and of the roles that it aggregates, visiting each once.
-    fn gather<'a>(&'a self, name: &'a str, seen: &mut HashSet<&'a str>, rules: &mut Vec<PolicyRule>) {
+    fn aggregate<'a>(&'a self, name: &'a str, seen: &mut HashSet<&'a str>, rules: &mut Vec<PolicyRule>) {
         let Some(role) = self.roles.get(&(String::new(), name.to_owned())) else { return };
         if !seen.insert(name) {
             return;
@@ -139,12 +141,12 @@ impl Index {
         }
         let others = self.roles.iter().filter(|((namespace, _), _)| namespace.is_empty());
         let mut sources: Vec<&str> = others
-            .filter(|(_, other)| role.gathers.iter().any(|selector| selector.matches(&other.labels)))
+            .filter(|(_, other)| role.aggregation_selectors.iter().any(|selector| selector.matches(&other.labels)))
             .map(|((_, name), _)| name.as_str())
             .collect();
         sources.sort_unstable();
         for source in sources {
-            self.gather(source, seen, rules);
+            self.aggregate(source, seen, rules);
         }
     }
 
@@ -164,7 +166,7 @@ impl Index {
             "ClusterRole" => ((String::new(), role.name.clone()), "clusterrole"),
             other => return Err(format!("unsupported role reference kind: {}", quote(other))),
         };
-        if let Some(rules) = self.gathered.get(&role.name).filter(|_| resource == "clusterrole") {
+        if let Some(rules) = self.aggregated.get(&role.name).filter(|_| resource == "clusterrole") {
             return Ok(rules);
         }
         match self.roles.get(&key) {
@@ -183,7 +185,9 @@ impl Bindings {
                 "Group" => (&mut self.by_group, subject.name.clone()),
                 "ServiceAccount" => match (&binding.scope, subject.namespace.as_str()) {
                     (Scope::Cluster, "") => continue,
-                    (Scope::Namespace(own), "") => (&mut self.by_user, service_account_name(own, &subject.name)),
+                    (Scope::Namespace(binding_namespace), "") => {
+                        (&mut self.by_user, service_account_name(binding_namespace, &subject.name))
+                    }
                     (_, namespace) => (&mut self.by_user, service_account_name(namespace, &subject.name)),
                 },
                 _ => continue,
@@ -201,14 +205,14 @@ impl Bindings {
         found.dedup();
         found.into_iter().filter_map(move |at| {
             let binding = self.all.get(at)?.as_ref();
-            let subject = binding.subjects.iter().find(|subject| subject.is(user, namespace))?;
+            let subject = binding.subjects.iter().find(|subject| subject.matches(user, namespace))?;
             Some(Grant { binding, subject })
         })
     }
 }
 
 impl Subject {
-    fn is(&self, user: &UserInfo, namespace: &str) -> bool {
+    fn matches(&self, user: &UserInfo, namespace: &str) -> bool {
         match self.kind.as_str() {
             "User" => user.name == self.name,
             "Group" => user.in_group(&self.name),
@@ -237,18 +241,19 @@ impl Grant<'_> {
     #[must_use]
     pub(crate) fn describe(&self) -> String {
         let Binding { name, scope, role, .. } = self.binding;
-        let (what, name, own) = match scope {
+        let (binding_kind, name, binding_namespace) = match scope {
             Scope::Cluster => ("ClusterRoleBinding", quote(name), ""),
             Scope::Namespace(namespace) => ("RoleBinding", quote(&format!("{name}/{namespace}")), namespace.as_str()),
         };
         let subject = match self.subject.kind.as_str() {
             "ServiceAccount" => {
-                let namespace = if self.subject.namespace.is_empty() { own } else { &self.subject.namespace };
+                let namespace =
+                    if self.subject.namespace.is_empty() { binding_namespace } else { &self.subject.namespace };
                 format!("ServiceAccount {}", quote(&format!("{}/{namespace}", self.subject.name)))
             }
             kind => format!("{kind} {}", quote(&self.subject.name)),
         };
-        format!("{what} {name} of {} {} to {subject}", role.kind, quote(&role.name))
+        format!("{binding_kind} {name} of {} {} to {subject}", role.kind, quote(&role.name))
     }
 }
 
@@ -263,7 +268,11 @@ impl Role {
         Self {
             rules: value.get("rules").and_then(|rules| Vec::deserialize(rules).ok()).unwrap_or_default(),
             labels: stored.labels.iter().map(|(key, value)| (key.to_owned(), value.to_owned())).collect(),
-            gathers: selectors.into_iter().flatten().filter_map(|s| Selector::from_label_selector(s).ok()).collect(),
+            aggregation_selectors: selectors
+                .into_iter()
+                .flatten()
+                .filter_map(|s| Selector::from_label_selector(s).ok())
+                .collect(),
             revision: stored.revision,
         }
     }

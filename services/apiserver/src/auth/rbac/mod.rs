@@ -56,9 +56,9 @@ impl Rbac {
             &self.kinds.cluster_role_bindings,
             &self.kinds.role_bindings,
         ];
-        self.index.now(&*self.reader, kinds, |before| {
+        self.index.get(&*self.reader, kinds, |previous| {
             let [cluster_roles, roles, cluster_bindings, bindings] = kinds.map(|kind| self.reader.list(kind, None));
-            Arc::new(before.rebuild(&cluster_roles, &roles, &cluster_bindings, &bindings))
+            Arc::new(previous.rebuild(&cluster_roles, &roles, &cluster_bindings, &bindings))
         })
     }
 
@@ -66,20 +66,20 @@ impl Rbac {
     #[must_use]
     pub(crate) fn authorize(&self, user: &UserInfo, attributes: &Attributes<'_>) -> Decision {
         let index = self.index();
-        let mut missing = Vec::new();
+        let mut errors = Vec::new();
         for grant in index.grants(user, attributes.namespace) {
             match index.rules_of(&grant.binding.role, grant.binding.namespace()) {
-                Err(error) => missing.push(error),
+                Err(error) => errors.push(error),
                 Ok(rules) if rules.iter().any(|rule| rule.allows(attributes)) => {
                     return Decision::allow(format!("RBAC: allowed by {}", grant.describe()));
                 }
                 Ok(_) => {}
             }
         }
-        match missing.len() {
+        match errors.len() {
             0 => Decision::no_opinion(""),
-            1 => Decision::no_opinion(format!("RBAC: {}", missing.remove(0))),
-            _ => Decision::no_opinion(format!("RBAC: [{}]", missing.join(", "))),
+            1 => Decision::no_opinion(format!("RBAC: {}", errors.remove(0))),
+            _ => Decision::no_opinion(format!("RBAC: [{}]", errors.join(", "))),
         }
     }
 

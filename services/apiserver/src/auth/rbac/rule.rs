@@ -28,11 +28,11 @@ impl PolicyRule {
     /// Whether the rule allows the request.
     #[must_use]
     pub(crate) fn allows(&self, attributes: &Attributes<'_>) -> bool {
-        if !has_or_star(&self.verbs, attributes.verb) {
+        if !contains_or_wildcard(&self.verbs, attributes.verb) {
             return false;
         }
         if attributes.is_resource {
-            has_or_star(&self.api_groups, attributes.group)
+            contains_or_wildcard(&self.api_groups, attributes.group)
                 && self.resources.iter().any(|r| matches_resource(r, attributes.resource, attributes.subresource))
                 && (self.resource_names.is_empty() || self.resource_names.iter().any(|name| name == attributes.name))
         } else {
@@ -41,8 +41,8 @@ impl PolicyRule {
     }
 }
 
-fn has_or_star(list: &[String], wanted: &str) -> bool {
-    list.iter().any(|item| item == "*" || item == wanted)
+fn contains_or_wildcard(list: &[String], value: &str) -> bool {
+    list.iter().any(|item| item == "*" || item == value)
 }
 
 fn matches_resource(rule: &str, resource: &str, subresource: &str) -> bool {
@@ -78,29 +78,30 @@ mod tests {
         }
     }
 
-    fn ask<'a>(verb: &'a str, resource: &'a str, sub: &'a str, name: &'a str) -> Attributes<'a> {
+    fn request<'a>(verb: &'a str, resource: &'a str, sub: &'a str, name: &'a str) -> Attributes<'a> {
         Attributes { subresource: sub, name, ..Attributes::resource(verb, "apps", resource) }
     }
 
     #[test]
     fn resources_and_subresources() {
-        let get =
-            |resources: &[&str], resource, sub| rule(&["get"], resources, &[]).allows(&ask("get", resource, sub, "x"));
+        let get = |resources: &[&str], resource, sub| {
+            rule(&["get"], resources, &[]).allows(&request("get", resource, sub, "x"))
+        };
         assert!(get(&["deployments"], "deployments", ""));
-        assert!(!get(&["deployments"], "deployments", "scale"), "a resource does not give its subresources");
+        assert!(!get(&["deployments"], "deployments", "scale"), "a resource does not cover its subresources");
         assert!(get(&["deployments/scale"], "deployments", "scale"));
         assert!(get(&["*/scale"], "replicasets", "scale"));
         assert!(!get(&["*/scale"], "replicasets", ""));
-        assert!(!get(&["pods/*"], "pods", "log"), "a star after the slash is no wildcard");
+        assert!(!get(&["pods/*"], "pods", "log"), "a star after the slash is not a wildcard");
         assert!(get(&["*"], "anything", "at-all"));
     }
 
     #[test]
-    fn names_limit_a_rule() {
+    fn resource_names_restrict_a_rule() {
         let limited = rule(&["update"], &["deployments"], &["own"]);
-        assert!(limited.allows(&ask("update", "deployments", "", "own")));
-        assert!(!limited.allows(&ask("update", "deployments", "", "other")));
-        assert!(!limited.allows(&ask("update", "deployments", "", "")), "a list or create has no name");
+        assert!(limited.allows(&request("update", "deployments", "", "own")));
+        assert!(!limited.allows(&request("update", "deployments", "", "other")));
+        assert!(!limited.allows(&request("update", "deployments", "", "")), "a list or create has no name");
     }
 
     #[test]

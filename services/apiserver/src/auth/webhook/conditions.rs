@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use serde_json::Value as Json;
 use trireme_cel::{Interrupt, Meter, Program, Type, Value, from_json, limit};
-use trireme_kinds::admission::Names;
+use trireme_kinds::admission::Environment;
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::path::Path;
 
@@ -21,24 +21,24 @@ pub(in crate::auth) struct Conditions(Vec<Program>);
 // === impl Conditions ===
 
 impl Conditions {
-    /// Compiles the conditions. `at` is the webhook's field path.
-    pub(in crate::auth) fn read(conditions: &[MatchCondition], at: &Path) -> Result<Self, ErrorList> {
-        let list = at.child("matchConditions");
+    /// Compiles the conditions. `webhook_path` is the webhook's field path.
+    pub(in crate::auth) fn read(conditions: &[MatchCondition], webhook_path: &Path) -> Result<Self, ErrorList> {
+        let list = webhook_path.child("matchConditions");
         if conditions.len() > MAX_CONDITIONS {
             return Err(vec![field::too_many(&list, conditions.len(), MAX_CONDITIONS)]);
         }
-        let (names, mut seen) = (Names::of_access(), HashSet::new());
+        let (names, mut seen) = (Environment::for_authorization(), HashSet::new());
         let (mut programs, mut errors) = (Vec::new(), ErrorList::new());
         for (index, MatchCondition { expression }) in conditions.iter().enumerate() {
-            let at = list.index(index).child("expression");
+            let path = list.index(index).child("expression");
             if expression.trim().is_empty() {
-                errors.push(field::required(&at, ""));
+                errors.push(field::required(&path, ""));
             } else if !seen.insert(expression) {
-                errors.push(field::duplicate(&at, expression));
+                errors.push(field::duplicate(&path, expression));
             } else {
                 match names.compile(expression, &[Type::Bool]) {
                     Ok(expression) => programs.push(expression.program()),
-                    Err(reason) => errors.push(field::invalid(&at, expression, reason)),
+                    Err(reason) => errors.push(field::invalid(&path, expression, reason)),
                 }
             }
         }
@@ -51,20 +51,20 @@ impl Conditions {
     }
 
     /// Whether all conditions are true for a review. A false condition takes precedence over errors in others.
-    pub(super) fn hold(&self, spec: &Json) -> Result<bool, String> {
-        let (given, interrupt) = ([("request", from_json(spec))], Interrupt::after(EVALUATION_TIMEOUT));
-        let mut failed = Vec::new();
+    pub(super) fn matches(&self, spec: &Json) -> Result<bool, String> {
+        let (variables, interrupt) = ([("request", from_json(spec))], Interrupt::after(EVALUATION_TIMEOUT));
+        let mut errors = Vec::new();
         for program in &self.0 {
             let source = program.source();
-            match program.evaluate(&given, &mut Meter::new(limit::CALL).interrupted_by(&interrupt)) {
+            match program.evaluate(&variables, &mut Meter::new(limit::CALL).interrupted_by(&interrupt)) {
                 Ok(Value::Bool(true)) => {}
                 Ok(Value::Bool(false)) => return Ok(false),
-                Ok(_) => failed.push(format!("cel evaluation error: expression '{source}' has no value of type bool")),
+                Ok(_) => errors.push(format!("cel evaluation error: expression '{source}' has no value of type bool")),
                 Err(error) => {
-                    failed.push(format!("cel evaluation error: expression '{source}' resulted in error: {error}"));
+                    errors.push(format!("cel evaluation error: expression '{source}' resulted in error: {error}"));
                 }
             }
         }
-        if failed.is_empty() { Ok(true) } else { Err(field::aggregate(&failed)) }
+        if errors.is_empty() { Ok(true) } else { Err(field::aggregate(&errors)) }
     }
 }

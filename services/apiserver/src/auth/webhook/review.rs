@@ -25,7 +25,7 @@ pub(super) struct Status {
 // === impl Version ===
 
 impl Version {
-    pub(super) fn of(name: &str) -> Result<Self, String> {
+    pub(super) fn parse(name: &str) -> Result<Self, String> {
         match name {
             "v1" => Ok(Self::V1),
             "v1beta1" => Ok(Self::V1Beta1),
@@ -70,18 +70,18 @@ impl Status {
     }
 }
 
-/// The review's spec. With `all`, for expressions, it includes empty fields; otherwise they are omitted.
-pub(super) fn spec(user: &UserInfo, attributes: &Attributes<'_>, all: bool) -> Value {
-    let mut spec = texts(&[("user", user.name.as_str()), ("uid", user.uid.as_str())], all);
-    if all || !user.groups.is_empty() {
+/// The review's spec. With `keep_empty`, for expressions, it includes empty fields; otherwise they are omitted.
+pub(super) fn spec(user: &UserInfo, attributes: &Attributes<'_>, keep_empty: bool) -> Value {
+    let mut spec = string_fields(&[("user", user.name.as_str()), ("uid", user.uid.as_str())], keep_empty);
+    if keep_empty || !user.groups.is_empty() {
         spec.insert("groups".to_owned(), json!(user.groups));
     }
-    if all || !user.extra.is_empty() {
+    if keep_empty || !user.extra.is_empty() {
         spec.insert("extra".to_owned(), json!(user.extra));
     }
     let a = attributes;
-    let (name, mut about) = if a.is_resource {
-        let about = [
+    let (name, mut target) = if a.is_resource {
+        let fields = [
             ("namespace", a.namespace),
             ("verb", a.verb),
             ("group", a.group),
@@ -90,30 +90,30 @@ pub(super) fn spec(user: &UserInfo, attributes: &Attributes<'_>, all: bool) -> V
             ("subresource", a.subresource),
             ("name", a.name),
         ];
-        ("resourceAttributes", texts(&about, all))
+        ("resourceAttributes", string_fields(&fields, keep_empty))
     } else {
-        ("nonResourceAttributes", texts(&[("path", a.path), ("verb", a.verb)], all))
+        ("nonResourceAttributes", string_fields(&[("path", a.path), ("verb", a.verb)], keep_empty))
     };
     for (name, requirements) in [("fieldSelector", a.field_selector), ("labelSelector", a.label_selector)] {
         if a.is_resource && !requirements.is_empty() {
-            let requirements: Vec<Value> = requirements.iter().map(|one| requirement(one, all)).collect();
-            about.insert(name.to_owned(), json!({"requirements": requirements}));
+            let requirements: Vec<Value> = requirements.iter().map(|term| requirement(term, keep_empty)).collect();
+            target.insert(name.to_owned(), json!({"requirements": requirements}));
         }
     }
-    spec.insert(name.to_owned(), about.into());
+    spec.insert(name.to_owned(), target.into());
     spec.into()
 }
 
-fn requirement(requirement: &Requirement, all: bool) -> Value {
+fn requirement(requirement: &Requirement, keep_empty: bool) -> Value {
     let Requirement { key, operator, values } = requirement;
-    if all || !values.is_empty() {
+    if keep_empty || !values.is_empty() {
         json!({"key": key, "operator": operator, "values": values})
     } else {
         json!({"key": key, "operator": operator})
     }
 }
 
-fn texts(fields: &[(&str, &str)], all: bool) -> Map<String, Value> {
-    let fields = fields.iter().filter(|(_, text)| all || !text.is_empty());
+fn string_fields(fields: &[(&str, &str)], keep_empty: bool) -> Map<String, Value> {
+    let fields = fields.iter().filter(|(_, text)| keep_empty || !text.is_empty());
     fields.map(|(name, text)| ((*name).to_owned(), json!(text))).collect()
 }

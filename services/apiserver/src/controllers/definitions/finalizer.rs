@@ -12,7 +12,7 @@ use trireme_service::Backoff;
 
 use super::CHECK;
 use crate::contract::{Context, Objects, Stored};
-use crate::controllers::ensure::unless_gone;
+use crate::controllers::ensure::ignore_not_found;
 
 /// The initial delay between checks while objects remain. It doubles up to the maximum.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
@@ -43,10 +43,10 @@ impl Finalizer {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             let pass = async { self.report(&self.advance().await?).await };
-            if let Err(error) = unless_gone(pass.await) {
+            if let Err(error) = ignore_not_found(pass.await) {
                 tracing::warn!(definition = self.name, %error, "failed to finalize a CustomResourceDefinition");
             }
-            tokio::time::sleep(backoff.wait()).await;
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -59,16 +59,16 @@ impl Finalizer {
             let message = "instances overlap with built-in resources in storage";
             return Ok(Progress::Done { reason: "OverlappingBuiltInResource", message });
         };
-        let left = match self.objects.list(&defined.stored, "").await {
-            Ok(left) => left,
+        let remaining = match self.objects.list(&defined.stored, "").await {
+            Ok(remaining) => remaining,
             Err(error) => return Ok(Progress::Failed(format!("could not list instances: {}", error.message))),
         };
-        if left.is_empty() {
+        if remaining.is_empty() {
             return Ok(Progress::Done { reason: "InstanceDeletionCompleted", message: "removed all instances" });
         }
         // Another replica may have finished before the list was taken, and these objects may belong to a new CRD.
         self.definition().await?;
-        Ok(match self.delete(&defined.stored, &left).await {
+        Ok(match self.delete(&defined.stored, &remaining).await {
             Ok(()) => Progress::Deleting,
             Err(error) => Progress::Failed(format!("could not issue all deletes: {}", error.message)),
         })
@@ -80,7 +80,7 @@ impl Finalizer {
         for object in objects.iter().filter(|object| object.summary().deletion_timestamp.is_none()) {
             let (context, options) = (Context::internal(CHECK), json!({"preconditions": {"uid": object.uid}}));
             let deleted = self.objects.delete(&context, kind, &object.namespace, &object.name, &options).await;
-            outcome = outcome.and(unless_gone(deleted));
+            outcome = outcome.and(ignore_not_found(deleted));
         }
         outcome
     }
@@ -110,7 +110,7 @@ impl Finalizer {
         self.check_uid(&definition).map(|()| definition)
     }
 
-    /// The CRD is gone if another one has its name.
+    /// Reports the CRD as not found if another one has taken its name.
     fn check_uid(&self, definition: &Value) -> Result<(), Status> {
         if meta::uid(definition) == self.uid {
             return Ok(());

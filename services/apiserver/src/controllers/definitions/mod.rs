@@ -15,7 +15,7 @@ use trireme_kinds::{CLEANUP, Kind, custom};
 use trireme_machinery::status::Status;
 use trireme_machinery::{meta, time};
 
-use super::ensure::unless_gone;
+use super::ensure::ignore_not_found;
 use super::{BootstrapController, ControllerContext};
 use crate::contract::{Context, Objects};
 use crate::error::Error;
@@ -27,8 +27,8 @@ const CHECK: &str = "poststarthook/start-apiextensions-controllers";
 pub(crate) struct Definitions {
     objects: Arc<dyn Objects>,
     kind: Arc<Kind>,
-    /// The CRD edition at the last run that had nothing to do.
-    done: AtomicU64,
+    /// The CRD snapshot ID at the last successful run.
+    synced_snapshot: AtomicU64,
     /// One task per terminating CRD, by uid, so that a slow or stuck one blocks nothing else.
     finalizers: Mutex<HashMap<String, AbortOnDropHandle<()>>>,
 }
@@ -37,16 +37,21 @@ impl Definitions {
     /// Creates the controller.
     pub(crate) fn new(deps: &ControllerContext) -> Result<Self, Error> {
         let kind = deps.kind("apiextensions.k8s.io", "customresourcedefinitions")?;
-        Ok(Self { objects: deps.objects.clone(), kind, done: AtomicU64::new(u64::MAX), finalizers: Mutex::default() })
+        Ok(Self {
+            objects: deps.objects.clone(),
+            kind,
+            synced_snapshot: AtomicU64::new(u64::MAX),
+            finalizers: Mutex::default(),
+        })
     }
 
     /// Runs a finalizer task for exactly those CRDs that need one.
-    fn finalize(&self, all: &[Value]) {
+    fn sync_finalizers(&self, crds: &[Value]) {
         let mut running = self.finalizers.lock();
-        let mut before = std::mem::take(&mut *running);
-        for definition in all.iter().filter(|one| meta::is_deleting(one) && meta::has_finalizer(one, CLEANUP)) {
+        let mut previous = std::mem::take(&mut *running);
+        for definition in crds.iter().filter(|crd| meta::is_deleting(crd) && meta::has_finalizer(crd, CLEANUP)) {
             let uid = meta::uid(definition);
-            let task = before.remove(uid).filter(|task| !task.is_finished()).unwrap_or_else(|| {
+            let task = previous.remove(uid).filter(|task| !task.is_finished()).unwrap_or_else(|| {
                 let finalizer = Finalizer::new(self.objects.clone(), self.kind.clone(), definition);
                 AbortOnDropHandle::new(tokio::spawn(finalizer.run()))
             });
@@ -54,30 +59,30 @@ impl Definitions {
         }
     }
 
-    /// Updates the status of one CRD, in `all` and in the store. Later CRDs see its names as taken even if the write
+    /// Updates the status of one CRD, in `crds` and in the store. Later CRDs see its names as taken even if the write
     /// fails, since it may still have committed.
-    async fn settle(&self, all: &mut [Value], index: usize) -> Result<(), Status> {
+    async fn sync_status(&self, crds: &mut [Value], index: usize) -> Result<(), Status> {
         let context = Context::internal(CHECK);
         let now = time::format(context.now);
-        let mut settled = all[index].clone();
-        custom::settle(&mut settled, all, &now);
-        if settled["status"] == all[index]["status"] {
+        let mut updated = crds[index].clone();
+        custom::compute_status(&mut updated, crds, &now);
+        if updated["status"] == crds[index]["status"] {
             return Ok(());
         }
-        all[index] = settled;
+        crds[index] = updated;
         let mut change = |definition: &mut Value| {
-            custom::settle(definition, all, &now);
+            custom::compute_status(definition, crds, &now);
             Ok(())
         };
-        let name = meta::name(&all[index]);
-        all[index] = self.objects.update(&context, &self.kind, "", name, "status", &mut change).await?.value();
+        let name = meta::name(&crds[index]);
+        crds[index] = self.objects.update(&context, &self.kind, "", name, "status", &mut change).await?.value();
         Ok(())
     }
 }
 
 #[async_trait]
 impl BootstrapController for Definitions {
-    fn check(&self) -> &'static str {
+    fn check_name(&self) -> &'static str {
         CHECK
     }
 
@@ -95,19 +100,19 @@ impl BootstrapController for Definitions {
 
     async fn run(&self) -> Result<(), Status> {
         let reader = self.objects.reader();
-        let edition = reader.edition(&self.kind);
-        if self.done.load(Ordering::Relaxed) == edition {
+        let snapshot_id = reader.snapshot_id(&self.kind);
+        if self.synced_snapshot.load(Ordering::Relaxed) == snapshot_id {
             return Ok(());
         }
         // The oldest CRD gets a name, so that a replica that has not seen the newer one yet decides the same way.
         let mut stored = reader.list(&self.kind, None);
         stored.sort_by_key(|stored| stored.revision);
-        let mut all: Vec<Value> = stored.iter().map(|stored| stored.value()).collect();
-        self.finalize(&all);
+        let mut crds: Vec<Value> = stored.iter().map(|stored| stored.value()).collect();
+        self.sync_finalizers(&crds);
         let mut outcome = Ok(());
-        for index in 0..all.len() {
-            outcome = outcome.and(unless_gone(self.settle(&mut all, index).await));
+        for index in 0..crds.len() {
+            outcome = outcome.and(ignore_not_found(self.sync_status(&mut crds, index).await));
         }
-        outcome.inspect(|()| self.done.store(edition, Ordering::Relaxed))
+        outcome.inspect(|()| self.synced_snapshot.store(snapshot_id, Ordering::Relaxed))
     }
 }

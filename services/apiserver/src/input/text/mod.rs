@@ -1,5 +1,5 @@
-//! JSON that preserves key order, for the messages in which clients see that order: strict decoding errors, and the result
-//! of a rejected patch.
+//! JSON that preserves key order, for the messages in which clients see that order: strict decoding errors, and the
+//! result of a rejected patch.
 //!
 //! Upstream decodes and patches text. Its encoder writes fields in declaration order, a patch sorts the maps that it
 //! enters, and strict decoding reports errors as it reads.
@@ -14,42 +14,42 @@ use serde_json::{Number, Value};
 use trireme_machinery::go;
 use trireme_machinery::schema::{Schema, Shape, TypeId};
 
-pub(crate) use strict_errors::in_order;
+pub(crate) use strict_errors::sort_errors;
 
 /// A value whose maps preserve order and may have duplicate keys.
 #[derive(Debug, Clone, PartialEq)]
-pub(crate) enum Text {
+pub(crate) enum OrderedJson {
     /// Anything but a map or a list.
     Scalar(Value),
     /// A map.
-    Map(Vec<(String, Text)>),
+    Map(Vec<(String, OrderedJson)>),
     /// A list.
-    List(Vec<Text>),
+    List(Vec<OrderedJson>),
 }
 
-// === impl Text ===
+// === impl OrderedJson ===
 
-impl Text {
+impl OrderedJson {
     /// Parses a text. Returns `None` if it is nested too deeply for its order to matter to a client.
-    pub(crate) fn read(text: &[u8]) -> Option<Self> {
+    pub(crate) fn parse(text: &[u8]) -> Option<Self> {
         serde_json::from_slice(text).ok()
     }
 
-    /// An object as upstream encodes it: fields as they are declared, free keys sorted.
-    pub(crate) fn of(value: &Value, schema: &Schema, ty: Option<TypeId>) -> Self {
+    /// Orders an object as upstream encodes it: struct fields in declaration order, and map keys sorted.
+    pub(crate) fn from_value(value: &Value, schema: &Schema, ty: Option<TypeId>) -> Self {
         match value {
             Value::Array(list) => {
-                let ty = ty.and_then(|ty| listed(schema, ty));
-                Self::List(list.iter().map(|item| Self::of(item, schema, ty)).collect())
+                let ty = ty.and_then(|ty| item_type(schema, ty));
+                Self::List(list.iter().map(|item| Self::from_value(item, schema, ty)).collect())
             }
             Value::Object(map) => {
-                let fields = ty.map(|ty| declared(schema, ty)).unwrap_or_default();
-                let child = |key: &str| ty.and_then(|ty| child(schema, ty, key));
+                let fields = ty.map(|ty| declared_fields(schema, ty)).unwrap_or_default();
+                let child = |key: &str| ty.and_then(|ty| child_type(schema, ty, key));
                 let mut entries: Vec<(String, Self)> = Vec::with_capacity(map.len());
                 let first = fields.iter().filter_map(|name| map.get_key_value(*name));
                 let rest = map.iter().filter(|(key, _)| !fields.contains(&key.as_str()));
                 for (key, value) in first.chain(rest) {
-                    entries.push((key.clone(), Self::of(value, schema, child(key))));
+                    entries.push((key.clone(), Self::from_value(value, schema, child(key))));
                 }
                 Self::Map(entries)
             }
@@ -58,7 +58,7 @@ impl Text {
     }
 
     /// Serializes compactly, as Go's encoder does.
-    pub(crate) fn json(&self) -> String {
+    pub(crate) fn to_json(&self) -> String {
         let mut out = String::new();
         self.write(&mut out);
         out
@@ -102,15 +102,15 @@ fn shapes(schema: &Schema, ty: TypeId) -> Vec<TypeId> {
 }
 
 /// The type of the items of a list.
-fn listed(schema: &Schema, ty: TypeId) -> Option<TypeId> {
+fn item_type(schema: &Schema, ty: TypeId) -> Option<TypeId> {
     shapes(schema, ty).into_iter().find_map(|ty| match schema.shape(ty) {
-        Shape::List { of, .. } => Some(*of),
+        Shape::List { of: from_value, .. } => Some(*from_value),
         _ => None,
     })
 }
 
 /// The fields of an object, in declaration order.
-fn declared(schema: &Schema, ty: TypeId) -> Vec<&str> {
+fn declared_fields(schema: &Schema, ty: TypeId) -> Vec<&str> {
     let object = shapes(schema, ty).into_iter().find_map(|ty| match schema.shape(ty) {
         Shape::Object(object) => Some(object),
         _ => None,
@@ -118,63 +118,63 @@ fn declared(schema: &Schema, ty: TypeId) -> Vec<&str> {
     object.map(|object| object.fields.iter().map(|field| &*field.name).collect()).unwrap_or_default()
 }
 
-fn child(schema: &Schema, ty: TypeId, key: &str) -> Option<TypeId> {
+fn child_type(schema: &Schema, ty: TypeId, key: &str) -> Option<TypeId> {
     shapes(schema, ty).into_iter().find_map(|ty| schema.child(ty, key))
 }
 
-impl<'de> Deserialize<'de> for Text {
+impl<'de> Deserialize<'de> for OrderedJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(Reader)
+        deserializer.deserialize_any(OrderedJsonVisitor)
     }
 }
 
-struct Reader;
+struct OrderedJsonVisitor;
 
-impl<'de> Visitor<'de> for Reader {
-    type Value = Text;
+impl<'de> Visitor<'de> for OrderedJsonVisitor {
+    type Value = OrderedJson;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("any JSON value")
     }
 
-    fn visit_unit<E: Error>(self) -> Result<Text, E> {
-        Ok(Text::Scalar(Value::Null))
+    fn visit_unit<E: Error>(self) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Scalar(Value::Null))
     }
 
-    fn visit_bool<E: Error>(self, value: bool) -> Result<Text, E> {
-        Ok(Text::Scalar(value.into()))
+    fn visit_bool<E: Error>(self, value: bool) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Scalar(value.into()))
     }
 
-    fn visit_i64<E: Error>(self, value: i64) -> Result<Text, E> {
-        Ok(Text::Scalar(value.into()))
+    fn visit_i64<E: Error>(self, value: i64) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Scalar(value.into()))
     }
 
-    fn visit_u64<E: Error>(self, value: u64) -> Result<Text, E> {
-        Ok(Text::Scalar(value.into()))
+    fn visit_u64<E: Error>(self, value: u64) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Scalar(value.into()))
     }
 
-    fn visit_f64<E: Error>(self, value: f64) -> Result<Text, E> {
-        Ok(Text::Scalar(Number::from_f64(value).map_or(Value::Null, Value::Number)))
+    fn visit_f64<E: Error>(self, value: f64) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Scalar(Number::from_f64(value).map_or(Value::Null, Value::Number)))
     }
 
-    fn visit_str<E: Error>(self, value: &str) -> Result<Text, E> {
-        Ok(Text::Scalar(value.into()))
+    fn visit_str<E: Error>(self, value: &str) -> Result<OrderedJson, E> {
+        Ok(OrderedJson::Scalar(value.into()))
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Text, A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<OrderedJson, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element()? {
             list.push(item);
         }
-        Ok(Text::List(list))
+        Ok(OrderedJson::List(list))
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Text, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<OrderedJson, A::Error> {
         let mut map = Vec::new();
         while let Some(entry) = entries.next_entry()? {
             map.push(entry);
         }
-        Ok(Text::Map(map))
+        Ok(OrderedJson::Map(map))
     }
 }
 
@@ -188,10 +188,10 @@ mod tests {
     #[test]
     fn preserves_order_and_serializes_like_go() {
         let text = r#"{"b":[1,-2,1.5,null,true],"a":{"z":"<&>","b":{}},"b":"again"}"#;
-        let written = text.replace("<&>", "\\u003c\\u0026\\u003e");
-        assert_eq!(Text::read(text.as_bytes()).unwrap().json(), written);
-        assert_eq!(Text::read(b"{nope"), None);
-        assert_eq!(Text::read("[".repeat(100_000).as_bytes()), None);
+        let expected = text.replace("<&>", "\\u003c\\u0026\\u003e");
+        assert_eq!(OrderedJson::parse(text.as_bytes()).unwrap().to_json(), expected);
+        assert_eq!(OrderedJson::parse(b"{nope"), None);
+        assert_eq!(OrderedJson::parse("[".repeat(100_000).as_bytes()), None);
     }
 
     /// The order of k8s.io/api's structs.
@@ -205,7 +205,7 @@ mod tests {
             "spec": {"maxReplicas": 3, "minReplicas": 1, "scaleTargetRef": {"apiVersion": "v1", "kind": "K", "name": "n"}},
         });
         assert_eq!(
-            Text::of(&object, &kind.schema, Some(kind.ty)).json(),
+            OrderedJson::from_value(&object, &kind.schema, Some(kind.ty)).to_json(),
             "{\"kind\":\"HorizontalPodAutoscaler\",\"apiVersion\":\"autoscaling/v1\",\
              \"metadata\":{\"name\":\"web\",\"namespace\":\"n\",\"labels\":{},\"annotations\":{\"a\":\"\",\"b\":\"\"}},\
              \"spec\":{\"scaleTargetRef\":{\"kind\":\"K\",\"name\":\"n\",\"apiVersion\":\"v1\"},\

@@ -4,10 +4,10 @@ use std::collections::HashMap;
 
 use trireme_machinery::go;
 
-use super::Text;
+use super::OrderedJson;
 
-const UNKNOWN: &str = "unknown field ";
-const DUPLICATE: &str = "duplicate field ";
+const UNKNOWN_PREFIX: &str = "unknown field ";
+const DUPLICATE_PREFIX: &str = "duplicate field ";
 /// A longer path is not searched for, and its error is listed last. The path would otherwise be rebuilt for every field
 /// below it.
 const MAX_PATH_LEN: usize = 512;
@@ -16,37 +16,37 @@ const MAX_PATH_LEN: usize = 512;
 #[derive(Default)]
 struct Position {
     first: Option<usize>,
-    again: Option<usize>,
+    second: Option<usize>,
 }
 
 /// Orders strict decoding errors as a streaming decoder reports them: by position, and omitting those inside an unknown
 /// field.
-pub(crate) fn in_order(text: &[u8], duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
+pub(crate) fn sort_errors(text: &[u8], duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
     if duplicates.len() + unknown.len() < 2 {
         return duplicates.into_iter().chain(unknown).collect();
     }
-    match Text::read(text) {
-        Some(text) => text.in_order(duplicates, unknown),
+    match OrderedJson::parse(text) {
+        Some(text) => text.sort_errors(duplicates, unknown),
         None => duplicates.into_iter().chain(unknown).collect(),
     }
 }
 
-impl Text {
-    /// See [`in_order`].
-    pub(crate) fn in_order(&self, duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
-        let paths = duplicates.iter().chain(&unknown).filter_map(|error| quoted(error));
+impl OrderedJson {
+    /// See [`sort_errors`].
+    pub(crate) fn sort_errors(&self, duplicates: Vec<String>, unknown: Vec<String>) -> Vec<String> {
+        let paths = duplicates.iter().chain(&unknown).filter_map(|error| quoted_path(error));
         let mut positions: HashMap<_, _> = paths.map(|path| (path, Position::default())).collect();
         self.walk(&mut String::new(), &mut 0, &mut positions);
-        let skipped: Vec<&str> = unknown.iter().filter_map(|text| path(text, UNKNOWN)).collect();
+        let skipped: Vec<&str> = unknown.iter().filter_map(|text| unquoted_path(text, UNKNOWN_PREFIX)).collect();
         let is_reported = |duplicate: &String| {
-            let Some(path) = path(duplicate, DUPLICATE) else { return true };
+            let Some(path) = unquoted_path(duplicate, DUPLICATE_PREFIX) else { return true };
             !skipped.iter().any(|outer| {
                 path.strip_prefix(outer).is_some_and(|rest| rest.is_empty() || rest.starts_with(['.', '[']))
             })
         };
         let position = |error: &String| {
-            let position = positions.get(quoted(error)?)?;
-            position.again.filter(|_| error.starts_with(DUPLICATE)).or(position.first)
+            let position = positions.get(quoted_path(error)?)?;
+            position.second.filter(|_| error.starts_with(DUPLICATE_PREFIX)).or(position.first)
         };
         let mut all: Vec<String> =
             duplicates.iter().filter(|text| is_reported(text)).chain(&unknown).cloned().collect();
@@ -55,14 +55,14 @@ impl Text {
     }
 
     /// Records the positions of the paths in `positions`, which are quoted as in error messages.
-    fn walk(&self, path: &mut String, at: &mut usize, positions: &mut HashMap<&str, Position>) {
+    fn walk(&self, path: &mut String, counter: &mut usize, positions: &mut HashMap<&str, Position>) {
         let length = path.len();
         match self {
             Self::Scalar(_) => {}
             Self::List(list) => {
                 for (i, item) in list.iter().enumerate() {
                     path.push_str(&format!("[{i}]"));
-                    item.walk(path, at, positions);
+                    item.walk(path, counter, positions);
                     path.truncate(length);
                 }
             }
@@ -72,12 +72,12 @@ impl Text {
                         path.push('.');
                     }
                     path.push_str(key);
-                    *at += 1;
-                    if let Some(Position { first, again }) = positions.get_mut(go::quote(path).as_str()) {
-                        let position = if first.is_none() { first } else { again };
-                        position.get_or_insert(*at);
+                    *counter += 1;
+                    if let Some(Position { first, second }) = positions.get_mut(go::quote(path).as_str()) {
+                        let position = if first.is_none() { first } else { second };
+                        position.get_or_insert(*counter);
                     }
-                    value.walk(path, at, positions);
+                    value.walk(path, counter, positions);
                     path.truncate(length);
                 }
             }
@@ -86,13 +86,13 @@ impl Text {
 }
 
 /// The path in an error message, with its quotes.
-fn quoted(error: &str) -> Option<&str> {
-    error.strip_prefix(UNKNOWN).or_else(|| error.strip_prefix(DUPLICATE))
+fn quoted_path(error: &str) -> Option<&str> {
+    error.strip_prefix(UNKNOWN_PREFIX).or_else(|| error.strip_prefix(DUPLICATE_PREFIX))
 }
 
 /// The path that an error message quotes.
-fn path<'a>(error: &'a str, what: &str) -> Option<&'a str> {
-    error.strip_prefix(what)?.strip_prefix('"')?.strip_suffix('"')
+fn unquoted_path<'a>(error: &'a str, prefix: &str) -> Option<&'a str> {
+    error.strip_prefix(prefix)?.strip_prefix('"')?.strip_suffix('"')
 }
 
 #[cfg(test)]
@@ -100,8 +100,8 @@ mod tests {
     use super::*;
 
     fn ordered(text: &str, duplicates: &[&str], unknown: &[&str]) -> Vec<String> {
-        let message = |what: &str, paths: &[&str]| paths.iter().map(|path| format!("{what}\"{path}\"")).collect();
-        in_order(text.as_bytes(), message(DUPLICATE, duplicates), message(UNKNOWN, unknown))
+        let message = |prefix: &str, paths: &[&str]| paths.iter().map(|path| format!("{prefix}\"{path}\"")).collect();
+        sort_errors(text.as_bytes(), message(DUPLICATE_PREFIX, duplicates), message(UNKNOWN_PREFIX, unknown))
     }
 
     /// Matches the order of sigs.k8s.io/json.

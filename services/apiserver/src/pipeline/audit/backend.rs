@@ -9,13 +9,13 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::queue::Queue;
-use crate::config::{BackendOptions, Mode};
+use crate::config::{AuditMode, BackendOptions};
 use crate::rate_limit::TokenBucket;
 
 /// The maximum number of events written at once, and the queue capacity when requests block on their events.
 const MAX_BATCH: usize = 4096;
 /// The annotation that marks an event whose objects were omitted.
-const TRUNCATED: &str = "audit.k8s.io/truncated";
+const TRUNCATED_ANNOTATION: &str = "audit.k8s.io/truncated";
 
 /// Where events are sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,65 +36,69 @@ pub(super) struct Item {
 #[derive(Debug)]
 pub(super) struct Backend {
     destination: Destination,
-    mode: Mode,
+    mode: AuditMode,
     max_event_bytes: Option<usize>,
     items: mpsc::Sender<Item>,
 }
 
 /// An event in an `EventList`, which has no kind of its own.
-struct Listed<'a>(&'a Value);
+struct ListItem<'a>(&'a Value);
 
 // === impl Backend ===
 
 impl Backend {
-    /// Creates a backend and the queue that receives its events. The queue closes when `end` is cancelled.
-    pub(super) fn new(destination: Destination, options: &BackendOptions, end: CancellationToken) -> (Self, Queue) {
+    /// Creates a backend and the queue that receives its events. The queue closes when `shutdown` is cancelled.
+    pub(super) fn new(
+        destination: Destination,
+        options: &BackendOptions,
+        shutdown: CancellationToken,
+    ) -> (Self, Queue) {
         // The log takes all queued events. A webhook gets them one at a time unless batching is enabled.
-        let alone = if destination == Destination::Log { MAX_BATCH } else { 1 };
+        let unbatched_max = if destination == Destination::Log { MAX_BATCH } else { 1 };
         let (buffer, max, wait) = match options.mode {
-            Mode::Batch if options.batch > 1 => {
-                (options.buffer, options.batch, Some(options.wait).filter(|wait| !wait.is_zero()))
+            AuditMode::Batch if options.max_batch_size > 1 => {
+                (options.buffer_size, options.max_batch_size, Some(options.max_wait).filter(|wait| !wait.is_zero()))
             }
-            Mode::Batch => (options.buffer, alone, None),
-            Mode::Blocking | Mode::BlockingStrict => (MAX_BATCH, alone, None),
+            AuditMode::Batch => (options.buffer_size, unbatched_max, None),
+            AuditMode::Blocking | AuditMode::BlockingStrict => (MAX_BATCH, unbatched_max, None),
         };
-        let (items, inbox) = mpsc::channel(buffer.clamp(1, Semaphore::MAX_PERMITS));
-        let throttle = options.throttle.filter(|_| options.mode == Mode::Batch);
+        let (items, receiver) = mpsc::channel(buffer.clamp(1, Semaphore::MAX_PERMITS));
+        let throttle = options.throttle.filter(|_| options.mode == AuditMode::Batch);
         let throttle = throttle.map(|(rate, burst)| TokenBucket::new(rate, burst));
         let backend = Self { destination, mode: options.mode, max_event_bytes: options.max_event_bytes, items };
-        (backend, Queue { items: inbox, max_batch: max, wait, throttle, end })
+        (backend, Queue { items: receiver, max_batch: max, max_wait: wait, throttle, shutdown })
     }
 
-    /// Queues an event and, in a blocking mode, waits until it is recorded or `until` passes. Returns whether the
+    /// Queues an event and, in a blocking mode, waits until it is recorded or `deadline` passes. Returns whether the
     /// request may proceed.
-    pub(super) async fn take(&self, event: &Value, until: Instant) -> bool {
-        let Some(text) = self.write(event) else { return true };
-        if self.mode == Mode::Batch {
-            self.offer(Item { text, done: None });
+    pub(super) async fn record(&self, event: &Value, deadline: Instant) -> bool {
+        let Some(text) = self.encode(event) else { return true };
+        if self.mode == AuditMode::Batch {
+            self.try_enqueue(Item { text, done: None });
             return true;
         }
         let (done, receiver) = oneshot::channel();
-        let sent = timeout_at(until, self.items.send(Item { text, done: Some(done) })).await;
+        let sent = timeout_at(deadline, self.items.send(Item { text, done: Some(done) })).await;
         if !sent.is_ok_and(|sent| sent.is_ok()) {
-            lost(self.destination, 1);
-            return self.mode == Mode::Blocking;
+            count_dropped(self.destination, 1);
+            return self.mode == AuditMode::Blocking;
         }
-        let recorded = timeout_at(until, receiver).await.is_ok_and(|receiver| receiver.unwrap_or(false));
-        recorded || self.mode == Mode::Blocking
+        let recorded = timeout_at(deadline, receiver).await.is_ok_and(|receiver| receiver.unwrap_or(false));
+        recorded || self.mode == AuditMode::Blocking
     }
 
     /// Queues an event without waiting for it.
-    pub(super) fn leave(&self, event: &Value) {
-        if let Some(text) = self.write(event) {
-            self.offer(Item { text, done: None });
+    pub(super) fn record_nowait(&self, event: &Value) {
+        if let Some(text) = self.encode(event) {
+            self.try_enqueue(Item { text, done: None });
         }
     }
 
-    fn offer(&self, item: Item) {
+    fn try_enqueue(&self, item: Item) {
         let item = match self.items.try_send(item) {
             Ok(()) => return,
-            Err(TrySendError::Full(item)) if self.mode != Mode::Batch => item,
-            Err(_) => return lost(self.destination, 1),
+            Err(TrySendError::Full(item)) if self.mode != AuditMode::Batch => item,
+            Err(_) => return count_dropped(self.destination, 1),
         };
         // In a blocking mode, a full queue must not drop the event.
         match Handle::try_current() {
@@ -102,22 +106,22 @@ impl Backend {
                 let (items, destination) = (self.items.clone(), self.destination);
                 runtime.spawn(async move {
                     if items.send(item).await.is_err() {
-                        lost(destination, 1);
+                        count_dropped(destination, 1);
                     }
                 });
             }
-            Err(_) => lost(self.destination, 1),
+            Err(_) => count_dropped(self.destination, 1),
         }
     }
 
     /// Serializes the event, or returns `None` if it is too large.
-    fn write(&self, event: &Value) -> Option<Vec<u8>> {
-        let text = self.destination.write(event);
+    fn encode(&self, event: &Value) -> Option<Vec<u8>> {
+        let text = self.destination.encode(event);
         let Some(max_event_bytes) = self.max_event_bytes.filter(|max_event_bytes| text.len() > *max_event_bytes) else {
             return Some(text);
         };
         let text = if matches!(event["level"].as_str(), Some("Request" | "RequestResponse")) {
-            self.destination.write(&truncated(event))
+            self.destination.encode(&truncated(event))
         } else {
             text
         };
@@ -140,19 +144,19 @@ impl Destination {
         }
     }
 
-    fn write(self, event: &Value) -> Vec<u8> {
+    fn encode(self, event: &Value) -> Vec<u8> {
         match self {
             Self::Log => {
                 let mut line = event.to_string().into_bytes();
                 line.push(b'\n');
                 line
             }
-            Self::Webhook => serde_json::to_vec(&Listed(event)).unwrap_or_default(),
+            Self::Webhook => serde_json::to_vec(&ListItem(event)).unwrap_or_default(),
         }
     }
 }
 
-impl Serialize for Listed<'_> {
+impl Serialize for ListItem<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let fields = self.0.as_object().into_iter().flatten();
         serializer.collect_map(fields.filter(|(name, _)| !matches!(name.as_str(), "kind" | "apiVersion")))
@@ -160,7 +164,7 @@ impl Serialize for Listed<'_> {
 }
 
 /// Counts dropped events.
-pub(super) fn lost(destination: Destination, count: usize) {
+pub(super) fn count_dropped(destination: Destination, count: usize) {
     metrics::counter!("apiserver_audit_error_total", "plugin" => destination.name()).increment(count as u64);
 }
 
@@ -170,6 +174,6 @@ fn truncated(event: &Value) -> Value {
     let fields = fields.filter(|(name, _)| !matches!(name.as_str(), "requestObject" | "responseObject"));
     let fields: Map<String, Value> = fields.map(|(name, value)| (name.clone(), value.clone())).collect();
     let mut event = Value::Object(fields);
-    event["annotations"][TRUNCATED] = json!("true");
+    event["annotations"][TRUNCATED_ANNOTATION] = json!("true");
     event
 }

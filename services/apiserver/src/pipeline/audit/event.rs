@@ -5,7 +5,7 @@ use trireme_machinery::codec::{self, Format};
 use trireme_machinery::status::Status;
 use trireme_machinery::time;
 
-use crate::contract::record::{Level, Stage};
+use crate::contract::audit::{Level, Stage};
 use crate::contract::{Context, Request};
 use crate::pipeline::ApiResponse;
 
@@ -15,7 +15,7 @@ const MAX_USER_AGENT_LEN: usize = 1024;
 /// Builds the event for a received request.
 pub(super) fn received(context: &Context, request: &Request) -> Value {
     let info = &context.info;
-    let at = time::format_micro(context.now);
+    let timestamp = time::format_micro(context.now);
     let mut event = json!({
         "kind": "Event",
         "apiVersion": "audit.k8s.io/v1",
@@ -26,9 +26,9 @@ pub(super) fn received(context: &Context, request: &Request) -> Value {
         "verb": info.verb,
         "user": context.impersonator.as_ref().map_or(&context.user, |impersonator| &impersonator.user),
         "sourceIPs": context.source.map(|source| vec![source.to_string()]).unwrap_or_default(),
-        "userAgent": agent(&context.user_agent),
-        "requestReceivedTimestamp": at,
-        "stageTimestamp": at,
+        "userAgent": truncate_user_agent(&context.user_agent),
+        "requestReceivedTimestamp": timestamp,
+        "stageTimestamp": timestamp,
     });
     if info.is_resource {
         event["objectRef"] = object_ref(context);
@@ -50,11 +50,11 @@ pub(super) fn responded(
     event["responseStatus"] = response_status(outcome, code);
     let mut annotations: Map<String, Value> =
         context.annotations().into_iter().map(|(key, value)| (key, Value::String(value))).collect();
-    if let Some(trace) = context.trace.own() {
+    if let Some(trace) = context.trace.trace_parent() {
         annotations.insert("trireme.dev/trace-id".to_owned(), json!(trace.trace_id().to_string()));
     }
-    if context.written() > 0 {
-        annotations.insert("trireme.dev/revision".to_owned(), json!(context.written().to_string()));
+    if context.written_revision() > 0 {
+        annotations.insert("trireme.dev/revision".to_owned(), json!(context.written_revision().to_string()));
     }
     event["annotations"] = Value::Object(annotations);
     if let Some(impersonator) = &context.impersonator {
@@ -69,13 +69,13 @@ pub(super) fn responded(
     if context.audit.level >= Level::Request
         && let Some(mut object) = request_object(context, request)
     {
-        if context.audit.omit_managers {
-            without_managers(&mut object);
+        if context.audit.omit_managed_fields {
+            remove_managed_fields(&mut object);
         }
         event["requestObject"] = object;
     }
     if context.audit.level >= Level::RequestResponse
-        && let Some(object) = response_object(outcome, context.audit.omit_managers)
+        && let Some(object) = response_object(outcome, context.audit.omit_managed_fields)
     {
         event["responseObject"] = object;
     }
@@ -91,7 +91,7 @@ pub(super) fn abandoned(context: &Context, request: &Request) -> Value {
     event
 }
 
-fn agent(name: &str) -> String {
+fn truncate_user_agent(name: &str) -> String {
     match name.char_indices().find(|(at, c)| at + c.len_utf8() > MAX_USER_AGENT_LEN) {
         Some((end, _)) => format!("{}...TRUNCATED", &name[..end]),
         None => name.to_owned(),
@@ -110,10 +110,10 @@ fn object_ref(context: &Context) -> Value {
     let info = &context.info;
     let mut object = json!({"resource": info.resource, "apiVersion": info.version});
     let body = context.object_names();
-    let either = |path: &str, body: String| if path.is_empty() { body } else { path.to_owned() };
+    let path_or_body = |path: &str, body: String| if path.is_empty() { body } else { path.to_owned() };
     for (key, value) in [
-        ("namespace", either(&info.namespace, body.namespace)),
-        ("name", either(&info.name, body.name)),
+        ("namespace", path_or_body(&info.namespace, body.namespace)),
+        ("name", path_or_body(&info.name, body.name)),
         ("uid", body.uid),
         ("apiGroup", info.group.clone()),
         ("resourceVersion", body.resource_version),
@@ -133,19 +133,19 @@ fn response_status(outcome: &Result<ApiResponse, Status>, code: u16) -> Value {
         Ok(ApiResponse::Status(status)) => status,
         Ok(_) => return json!({"metadata": {}, "code": code}),
     };
-    let mut reported = serde_json::to_value(status).unwrap_or_default();
-    if let Some(fields) = reported.as_object_mut() {
+    let mut value = serde_json::to_value(status).unwrap_or_default();
+    if let Some(fields) = value.as_object_mut() {
         fields.remove("kind");
         fields.remove("apiVersion");
         fields.insert("metadata".to_owned(), json!({}));
         fields.insert("code".to_owned(), json!(code));
     }
-    reported
+    value
 }
 
 /// The request body: the decoded object, the patch or the options.
 fn request_object(context: &Context, request: &Request) -> Option<Value> {
-    if let Some(object) = context.sent() {
+    if let Some(object) = context.request_object() {
         return Some(object);
     }
     if request.body.is_empty() || !matches!(request.info.verb.as_str(), "patch" | "delete" | "deletecollection") {
@@ -157,27 +157,27 @@ fn request_object(context: &Context, request: &Request) -> Option<Value> {
 }
 
 /// The response object; `None` for a watch or a response that is not an object.
-fn response_object(outcome: &Result<ApiResponse, Status>, omit_managers: bool) -> Option<Value> {
+fn response_object(outcome: &Result<ApiResponse, Status>, omit_managed_fields: bool) -> Option<Value> {
     let mut object = match outcome {
         Err(status) => return serde_json::to_value(status).ok(),
         Ok(ApiResponse::Status(status)) => return serde_json::to_value(status).ok(),
         Ok(ApiResponse::Object(response)) => response.object.value(),
         Ok(ApiResponse::List(list)) => {
             let mut list = list.value();
-            if omit_managers && let Some(items) = list.get_mut("items").and_then(Value::as_array_mut) {
-                items.iter_mut().for_each(without_managers);
+            if omit_managed_fields && let Some(items) = list.get_mut("items").and_then(Value::as_array_mut) {
+                items.iter_mut().for_each(remove_managed_fields);
             }
             return Some(list);
         }
         Ok(ApiResponse::Watch(_) | ApiResponse::Raw(_)) => return None,
     };
-    if omit_managers {
-        without_managers(&mut object);
+    if omit_managed_fields {
+        remove_managed_fields(&mut object);
     }
     Some(object)
 }
 
-fn without_managers(object: &mut Value) {
+fn remove_managed_fields(object: &mut Value) {
     if let Some(metadata) = object.get_mut("metadata").and_then(Value::as_object_mut) {
         metadata.remove("managedFields");
     }
@@ -186,12 +186,12 @@ fn without_managers(object: &mut Value) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::contract::record::AuditSettings;
+    use crate::contract::audit::AuditSettings;
     use crate::contract::{RequestInfo, UserInfo};
     use crate::pipeline::audit::Policy;
     use crate::pipeline::{ObjectBody, ObjectResponse};
 
-    fn at(level: &str, omit: bool) -> AuditSettings {
+    fn settings_for(level: &str, omit: bool) -> AuditSettings {
         let text = format!(
             "apiVersion: audit.k8s.io/v1\nkind: Policy\nomitManagedFields: {omit}\nrules: [{{level: {level}}}]\n"
         );
@@ -204,9 +204,9 @@ mod tests {
         let info = RequestInfo::parse("POST", "/api/v1/namespaces/a/configmaps", false, None);
         let mut context = Context::new(info.clone(), UserInfo::new("alice", &[]));
         context.audit = settings;
-        let managed = |name: &str| json!({"metadata": {"name": name, "managedFields": [{"manager": "m"}]}});
-        context.record_object(&managed("sent"));
-        let response = ObjectResponse { code: 201, kind: None, object: ObjectBody::Value(managed("made")) };
+        let with_managed_fields = |name: &str| json!({"metadata": {"name": name, "managedFields": [{"manager": "m"}]}});
+        context.record_object(&with_managed_fields("sent"));
+        let response = ObjectResponse { code: 201, kind: None, object: ObjectBody::Value(with_managed_fields("made")) };
         let request = Request { info, ..Request::default() };
         responded(&context, &request, &Ok(ApiResponse::Object(response)), 201, stage)
     }
@@ -214,10 +214,10 @@ mod tests {
     #[test]
     fn each_level_records_more() {
         let (sent, created) = ("/requestObject/metadata/name", "/responseObject/metadata/name");
-        for (level, reported) in [("Metadata", [false; 2]), ("Request", [true, false]), ("RequestResponse", [true; 2])]
+        for (level, expected) in [("Metadata", [false; 2]), ("Request", [true, false]), ("RequestResponse", [true; 2])]
         {
-            let event = event(at(level, false), Stage::ResponseComplete);
-            assert_eq!([sent, created].map(|path| event.pointer(path).is_some()), reported, "{event}");
+            let event = event(settings_for(level, false), Stage::ResponseComplete);
+            assert_eq!([sent, created].map(|path| event.pointer(path).is_some()), expected, "{event}");
             assert_eq!((&event["level"], &event["responseStatus"]["code"]), (&json!(level), &json!(201)));
             assert_eq!(event["objectRef"]["name"], "sent");
         }
@@ -225,10 +225,10 @@ mod tests {
 
     #[test]
     fn managed_fields_can_be_omitted() {
-        let managers = ["/requestObject/metadata/managedFields", "/responseObject/metadata/managedFields"];
+        let paths = ["/requestObject/metadata/managedFields", "/responseObject/metadata/managedFields"];
         for omit in [false, true] {
-            let event = event(at("RequestResponse", omit), Stage::ResponseComplete);
-            assert_eq!(managers.map(|path| event.pointer(path).is_none()), [omit; 2], "{event}");
+            let event = event(settings_for("RequestResponse", omit), Stage::ResponseComplete);
+            assert_eq!(paths.map(|path| event.pointer(path).is_none()), [omit; 2], "{event}");
         }
     }
 
@@ -243,8 +243,8 @@ mod tests {
 
     #[test]
     fn truncates_long_user_agents() {
-        let cut = agent(&"ä".repeat(MAX_USER_AGENT_LEN));
-        assert_eq!(cut, format!("{}...TRUNCATED", "ä".repeat(MAX_USER_AGENT_LEN / 2)));
-        assert_eq!(agent("kubectl"), "kubectl");
+        let truncated = truncate_user_agent(&"ä".repeat(MAX_USER_AGENT_LEN));
+        assert_eq!(truncated, format!("{}...TRUNCATED", "ä".repeat(MAX_USER_AGENT_LEN / 2)));
+        assert_eq!(truncate_user_agent("kubectl"), "kubectl");
     }
 }

@@ -26,12 +26,12 @@ pub(crate) use policy::Policy;
 use self::log::Log;
 use super::ApiResponse;
 use super::limit::is_long_running;
-use super::stages::PANICKED;
+use super::stages::PANIC_MESSAGE;
 use crate::config::AuditArgs;
-use crate::contract::record::{AuditGuard, AuditSettings, Stage};
+use crate::contract::audit::{AuditGuard, AuditSettings, Stage};
 use crate::contract::{Context, Request, RequestInfo, UserInfo};
 use crate::error::Error;
-use crate::webhooks::{Clients, Remote};
+use crate::webhooks::{Clients, RemoteWebhook};
 use backend::{Backend, Destination};
 
 /// The minimum time that a response waits for its event, even after the deadline.
@@ -51,7 +51,7 @@ pub(super) struct Record {
     records_end: bool,
     backends: Arc<[Backend]>,
     /// When the response stops waiting for the event.
-    until: Instant,
+    deadline: Instant,
     /// Stays open until the event is recorded.
     span: tracing::Span,
 }
@@ -60,29 +60,29 @@ pub(super) struct Record {
 
 impl Audit {
     /// Sets up auditing from the flags, or returns `None` if they configure no backend. The writer tasks run until
-    /// `end`.
+    /// `shutdown` is cancelled.
     pub(crate) fn open(
         args: &AuditArgs,
         clients: &Clients,
         tasks: &Tasks,
-        end: &CancellationToken,
+        shutdown: &CancellationToken,
     ) -> Result<Option<Self>, Error> {
         let policy = args.audit_policy_file.as_deref().map(Policy::load).transpose()?.unwrap_or_default();
         let mut backends = Vec::new();
         if let Some(path) = &args.audit_log_path {
             let options = args.log().map_err(Error::Flag)?;
             let log = Log::open(path, args.rotation()).map_err(|source| Error::Read { path: path.clone(), source })?;
-            let (backend, queue) = Backend::new(Destination::Log, &options, end.clone());
+            let (backend, queue) = Backend::new(Destination::Log, &options, shutdown.clone());
             tasks.spawn("audit log", OnPanic::Shutdown, log.run(queue));
             backends.push(backend);
         }
         if let Some(path) = &args.audit_webhook_config_file {
             let options = args.webhook().map_err(Error::Flag)?;
-            let remote = Remote::load(clients, path);
+            let remote = RemoteWebhook::load(clients, path);
             let remote = remote.map_err(|reason| Error::Flag(format!("initializing audit webhook: {reason}")))?;
-            let (backend, queue) = Backend::new(Destination::Webhook, &options, end.clone());
-            let sending = webhook::run(remote, args.audit_webhook_initial_backoff, queue);
-            tasks.spawn("audit webhook", OnPanic::Shutdown, sending);
+            let (backend, queue) = Backend::new(Destination::Webhook, &options, shutdown.clone());
+            let sender = webhook::run(remote, args.audit_webhook_initial_backoff, queue);
+            tasks.spawn("audit webhook", OnPanic::Shutdown, sender);
             backends.push(backend);
         }
         Ok((!backends.is_empty()).then(|| Self { backends: backends.into(), policy }))
@@ -96,8 +96,8 @@ impl Audit {
     }
 
     /// Records that a request was received. Returns whether it may proceed.
-    pub(super) async fn received(&self, context: &Context, request: &Request) -> bool {
-        if !context.audit.records(Stage::RequestReceived) || !context.user.is_known() {
+    pub(super) async fn record_received(&self, context: &Context, request: &Request) -> bool {
+        if !context.audit.records(Stage::RequestReceived) || !context.user.is_identified() {
             return true;
         }
         send(&self.backends, &event::received(context, request), context.deadline).await
@@ -105,13 +105,13 @@ impl Audit {
 
     /// Returns a guard that records the request if its client disconnects before the response. The request may still
     /// take effect.
-    pub(super) fn abandoned(&self, context: &Context, request: &Request) -> Option<AuditGuard> {
+    pub(super) fn disconnect_guard(&self, context: &Context, request: &Request) -> Option<AuditGuard> {
         let is_recorded = context.audit.records(Stage::ResponseComplete);
-        is_recorded.then(|| ending(event::abandoned(context, request), self.backends.clone()))
+        is_recorded.then(|| completion_guard(event::abandoned(context, request), self.backends.clone()))
     }
 
     /// Returns the audit record of a response, if there is one.
-    pub(super) fn responded(
+    pub(super) fn response_record(
         &self,
         context: &Context,
         request: &Request,
@@ -121,50 +121,50 @@ impl Audit {
     ) -> Option<Record> {
         let settings = context.audit;
         // A rejection before the user is known is recorded once, at the same stage as upstream.
-        let is_known = context.user.is_known();
+        let is_identified = context.user.is_identified();
         let stage = match outcome {
-            Err(status) if status.message == PANICKED => Stage::Panic,
-            _ if !is_known || is_long_running(&context.info) => Stage::ResponseStarted,
+            Err(status) if status.message == PANIC_MESSAGE => Stage::Panic,
+            _ if !is_identified || is_long_running(&context.info) => Stage::ResponseStarted,
             _ => Stage::ResponseComplete,
         };
-        let records_end = is_known && stage == Stage::ResponseStarted && settings.records(Stage::ResponseComplete);
+        let records_end = is_identified && stage == Stage::ResponseStarted && settings.records(Stage::ResponseComplete);
         let records_now = settings.records(stage);
         if !records_end && !records_now {
             return None;
         }
         let event = event::responded(context, request, outcome, code, stage);
-        let until = context.deadline.max(Instant::now() + MIN_WAIT);
-        Some(Record { event, records_now, records_end, backends: self.backends.clone(), until, span })
+        let deadline = context.deadline.max(Instant::now() + MIN_WAIT);
+        Some(Record { event, records_now, records_end, backends: self.backends.clone(), deadline, span })
     }
 }
 
 /// Records a response. If its end is a separate stage, the returned guard records that.
-pub(super) async fn store(record: Option<Record>) -> Option<AuditGuard> {
-    let Record { event, records_now, records_end, backends, until, span: _span } = record?;
+pub(super) async fn record_response(record: Option<Record>) -> Option<AuditGuard> {
+    let Record { event, records_now, records_end, backends, deadline, span: _span } = record?;
     // Create the guard before waiting, so that a disconnect in the meantime still records the end.
-    let ending = records_end.then(|| ending(event.clone(), backends.clone()));
+    let guard = records_end.then(|| completion_guard(event.clone(), backends.clone()));
     if records_now {
         // It is too late to reject the request.
-        send(&backends, &event, until).await;
+        send(&backends, &event, deadline).await;
     }
-    ending
+    guard
 }
 
 /// Sends an event to all backends concurrently, so that a disconnect while waiting for one does not keep it from the
 /// others. Returns whether the request may proceed.
-async fn send(backends: &[Backend], event: &Value, until: Instant) -> bool {
+async fn send(backends: &[Backend], event: &Value, deadline: Instant) -> bool {
     metrics::counter!("apiserver_audit_event_total").increment(1);
-    let taken: Vec<_> = backends.iter().map(|backend| backend.take(event, until)).collect();
-    join_all(taken).await.into_iter().all(|goes_on| goes_on)
+    let results: Vec<_> = backends.iter().map(|backend| backend.record(event, deadline)).collect();
+    join_all(results).await.into_iter().all(|may_proceed| may_proceed)
 }
 
 /// Returns a guard that records the event as the end of the response when it is dropped.
-fn ending(mut event: Value, backends: Arc<[Backend]>) -> AuditGuard {
+fn completion_guard(mut event: Value, backends: Arc<[Backend]>) -> AuditGuard {
     AuditGuard::new(move || {
         event["stage"] = json!(Stage::ResponseComplete.name());
         event["stageTimestamp"] = json!(time::format_micro(jiff::Timestamp::now()));
         metrics::counter!("apiserver_audit_event_total").increment(1);
-        backends.iter().for_each(|backend| backend.leave(&event));
+        backends.iter().for_each(|backend| backend.record_nowait(&event));
     })
 }
 

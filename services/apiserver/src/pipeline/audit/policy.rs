@@ -10,7 +10,7 @@ use trireme_machinery::path::Path;
 use trireme_machinery::{meta, names};
 
 use crate::auth::rbac::matches_url;
-use crate::contract::record::{AuditSettings, Level, Stage};
+use crate::contract::audit::{AuditSettings, Level, Stage};
 use crate::contract::{RequestInfo, UserInfo};
 use crate::error::Error;
 
@@ -39,7 +39,7 @@ pub(crate) struct Policy {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Written {
+struct PolicyFile {
     rules: Vec<Rule>,
     omit_stages: Vec<String>,
     omit_managed_fields: bool,
@@ -52,7 +52,7 @@ struct Rule {
     users: Vec<String>,
     user_groups: Vec<String>,
     verbs: Vec<String>,
-    resources: Vec<Resources>,
+    resources: Vec<GroupResources>,
     namespaces: Vec<String>,
     #[serde(rename = "nonResourceURLs")]
     paths: Vec<String>,
@@ -62,7 +62,7 @@ struct Rule {
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Resources {
+struct GroupResources {
     group: String,
     resources: Vec<String>,
     resource_names: Vec<String>,
@@ -89,26 +89,26 @@ impl Policy {
         let document = codec::parse(Format::Yaml, text).map_err(|error| error.to_string())?.value;
         let (version, kind) = (meta::api_version(&document), meta::kind(&document));
         if (version, kind) != (VERSION, KIND) {
-            return Err(format!("it is a {kind:?} of {version:?}, not a {KIND} of {VERSION}"));
+            return Err(format!("expected a {KIND} of {VERSION}, found a {kind:?} of {version:?}"));
         }
         // Unknown fields are tolerated, as they are upstream.
-        let unknown = unknown(&document);
+        let unknown = unknown_fields(&document);
         if !unknown.is_empty() {
             tracing::warn!(fields = unknown.join(", "), "the audit policy has unknown fields");
         }
-        let written: Written = serde_json::from_value(document).map_err(|error| error.to_string())?;
-        let errors = check(&written);
+        let file: PolicyFile = serde_json::from_value(document).map_err(|error| error.to_string())?;
+        let errors = validate(&file);
         if !errors.is_empty() {
             return Err(field::aggregate(&errors));
         }
-        if written.rules.is_empty() {
+        if file.rules.is_empty() {
             return Err("loaded illegal policy with 0 rules".to_owned());
         }
-        let Written { rules, omit_stages, omit_managed_fields } = written;
+        let PolicyFile { rules, omit_stages, omit_managed_fields } = file;
         let settings = |rule: Rule| {
             let level = Level::ALL.into_iter().find(|level| level.name() == rule.level).unwrap_or_default();
-            let omit_managers = rule.omit_managed_fields.unwrap_or(omit_managed_fields);
-            let settings = AuditSettings::new(level, omit_managers, &[&omit_stages, &rule.omit_stages]);
+            let omit_managed_fields = rule.omit_managed_fields.unwrap_or(omit_managed_fields);
+            let settings = AuditSettings::new(level, omit_managed_fields, &[&omit_stages, &rule.omit_stages]);
             (rule, settings)
         };
         Ok(Self { rules: rules.into_iter().map(settings).collect() })
@@ -116,8 +116,8 @@ impl Policy {
 
     /// Returns how a request is audited: not at all if no rule matches. `user` is `None` if authentication failed.
     pub(crate) fn settings(&self, user: Option<&UserInfo>, info: &RequestInfo) -> AuditSettings {
-        let fits = self.rules.iter().find(|(rule, _)| rule.matches(user, info));
-        fits.map(|(_, settings)| *settings).unwrap_or_default()
+        let matched = self.rules.iter().find(|(rule, _)| rule.matches(user, info));
+        matched.map(|(_, settings)| *settings).unwrap_or_default()
     }
 }
 
@@ -125,49 +125,50 @@ impl Policy {
 
 impl Rule {
     fn matches(&self, user: Option<&UserInfo>, info: &RequestInfo) -> bool {
-        let has = |list: &[String], value: &str| list.iter().any(|known| known == value);
-        let by_name = || user.is_some_and(|user| has(&self.users, &user.name));
-        let by_group = || user.is_some_and(|user| user.groups.iter().any(|group| has(&self.user_groups, group)));
+        let contains = |list: &[String], value: &str| list.iter().any(|entry| entry == value);
+        let by_name = || user.is_some_and(|user| contains(&self.users, &user.name));
+        let by_group = || user.is_some_and(|user| user.groups.iter().any(|group| contains(&self.user_groups, group)));
         if !self.users.is_empty() && !by_name()
             || !self.user_groups.is_empty() && !by_group()
-            || !self.verbs.is_empty() && !has(&self.verbs, &info.verb)
+            || !self.verbs.is_empty() && !contains(&self.verbs, &info.verb)
         {
             return false;
         }
         if !self.namespaces.is_empty() || !self.resources.is_empty() {
             return info.is_resource
-                && (self.namespaces.is_empty() || has(&self.namespaces, &info.namespace))
-                && (self.resources.is_empty() || self.resources.iter().any(|resources| resources.fit(info)));
+                && (self.namespaces.is_empty() || contains(&self.namespaces, &info.namespace))
+                && (self.resources.is_empty() || self.resources.iter().any(|resources| resources.matches(info)));
         }
         self.paths.is_empty() || !info.is_resource && self.paths.iter().any(|path| matches_url(path, &info.path))
     }
 }
 
-// === impl Resources ===
+// === impl GroupResources ===
 
-impl Resources {
-    fn fit(&self, info: &RequestInfo) -> bool {
+impl GroupResources {
+    fn matches(&self, info: &RequestInfo) -> bool {
         if self.group != info.group && self.group != "*" {
             return false;
         }
         if self.resources.is_empty() {
             return true;
         }
-        let named = self.resource_names.is_empty() || self.resource_names.contains(&info.name);
-        let whole = match info.subresource.as_str() {
+        let name_matches = self.resource_names.is_empty() || self.resource_names.contains(&info.name);
+        let full_name = match info.subresource.as_str() {
             "" => info.resource.clone(),
             subresource => format!("{}/{subresource}", info.resource),
         };
-        let fits = |spec: &String| {
-            let below = !info.subresource.is_empty() && spec.strip_prefix("*/") == Some(info.subresource.as_str());
-            spec == "*" || *spec == whole || below || spec.strip_suffix("/*") == Some(info.resource.as_str())
+        let is_match = |spec: &String| {
+            let any_resource =
+                !info.subresource.is_empty() && spec.strip_prefix("*/") == Some(info.subresource.as_str());
+            spec == "*" || *spec == full_name || any_resource || spec.strip_suffix("/*") == Some(info.resource.as_str())
         };
-        named && self.resources.iter().any(fits)
+        name_matches && self.resources.iter().any(is_match)
     }
 }
 
 /// Returns the unknown fields in a policy.
-fn unknown(document: &Value) -> Vec<String> {
+fn unknown_fields(document: &Value) -> Vec<String> {
     let mut found = Vec::new();
     let mut check = |value: &Value, known: &[&str]| {
         let keys = value.as_object().into_iter().flat_map(|fields| fields.keys());
@@ -181,7 +182,7 @@ fn unknown(document: &Value) -> Vec<String> {
     found
 }
 
-fn check(policy: &Written) -> ErrorList {
+fn validate(policy: &PolicyFile) -> ErrorList {
     let mut errors = ErrorList::new();
     check_stages(&policy.omit_stages, &Path::new("omitStages"), &mut errors);
     for (index, rule) in policy.rules.iter().enumerate() {
@@ -195,8 +196,8 @@ fn check(policy: &Written) -> ErrorList {
         check_paths(&rule.paths, &at.child("nonResourceURLs"), &mut errors);
         check_resources(&rule.resources, &at.child("resources"), &mut errors);
         check_stages(&rule.omit_stages, &at.child("omitStages"), &mut errors);
-        let resources = !rule.resources.is_empty() || !rule.namespaces.is_empty();
-        if resources && !rule.paths.is_empty() {
+        let has_resources = !rule.resources.is_empty() || !rule.namespaces.is_empty();
+        if has_resources && !rule.paths.is_empty() {
             let reason = "rules cannot apply to both regular resources and non-resource URLs";
             errors.push(field::invalid(&at.child("nonResourceURLs"), &rule.paths, reason));
         }
@@ -224,11 +225,11 @@ fn check_paths(paths: &[String], at: &Path, errors: &mut ErrorList) {
     }
 }
 
-fn check_resources(all: &[Resources], at: &Path, errors: &mut ErrorList) {
-    for Resources { group, resources, resource_names } in all {
-        let wrong = names::is_dns1123_subdomain(group);
-        if !group.is_empty() && group != "*" && !wrong.is_empty() {
-            errors.push(field::invalid(&at.child("group"), group, wrong.join(",")));
+fn check_resources(list: &[GroupResources], at: &Path, errors: &mut ErrorList) {
+    for GroupResources { group, resources, resource_names } in list {
+        let violations = names::is_dns1123_subdomain(group);
+        if !group.is_empty() && group != "*" && !violations.is_empty() {
+            errors.push(field::invalid(&at.child("group"), group, violations.join(",")));
         }
         if !resource_names.is_empty() && resources.is_empty() {
             let reason = "using resourceNames requires at least one resource";
@@ -253,15 +254,15 @@ mod tests {
     #[test]
     fn rules_match_like_upstream() {
         let tim = UserInfo::new("tim@k8s.io", &["humans", "developers"]);
-        let named = request_info("GET", "/api/v1/namespaces/default/pods/busybox");
+        let pod = request_info("GET", "/api/v1/namespaces/default/pods/busybox");
         let attach = request_info("GET", "/api/v1/namespaces/default/pods/busybox/attach");
-        let scoped = request_info("GET", "/apis/rbac.authorization.k8s.io/v1/clusterroles/edit");
-        let outside = request_info("GET", "/logs/kubelet.log");
-        let fits = |rule: &str, info: &RequestInfo| {
+        let cluster_scoped = request_info("GET", "/apis/rbac.authorization.k8s.io/v1/clusterroles/edit");
+        let non_resource = request_info("GET", "/logs/kubelet.log");
+        let is_match = |rule: &str, info: &RequestInfo| {
             let policy = policy(&format!("rules: [{{level: Metadata, {rule}}}]")).unwrap();
             policy.settings(Some(&tim), info).level == Level::Metadata
         };
-        for (rule, [on_named, on_attach, on_scoped, on_outside]) in [
+        for (rule, [on_pod, on_attach, on_cluster_scoped, on_non_resource]) in [
             ("", [true; 4]),
             ("verbs: [create]", [false; 4]),
             ("users: [tim@k8s.io], userGroups: [humans]", [true; 4]),
@@ -282,14 +283,17 @@ mod tests {
             ("nonResourceURLs: ['/healthz*']", [false; 4]),
             ("nonResourceURLs: ['*']", [false, false, false, true]),
         ] {
-            for (info, wanted) in
-                [(&named, on_named), (&attach, on_attach), (&scoped, on_scoped), (&outside, on_outside)]
-            {
-                assert_eq!(fits(rule, info), wanted, "{rule:?} on {info}");
+            for (info, expected) in [
+                (&pod, on_pod),
+                (&attach, on_attach),
+                (&cluster_scoped, on_cluster_scoped),
+                (&non_resource, on_non_resource),
+            ] {
+                assert_eq!(is_match(rule, info), expected, "{rule:?} on {info}");
             }
         }
         let anonymous = policy("rules: [{level: Metadata, users: [tim@k8s.io]}, {level: Request}]").unwrap();
-        assert_eq!(anonymous.settings(None, &named).level, Level::Request);
+        assert_eq!(anonymous.settings(None, &pod).level, Level::Request);
     }
 
     #[test]
@@ -301,11 +305,14 @@ mod tests {
         )
         .unwrap();
         let create = policy.settings(None, &request_info("POST", "/api/v1/nodes"));
-        assert_eq!((create.level, create.omit_managers), (Level::RequestResponse, false));
+        assert_eq!((create.level, create.omit_managed_fields), (Level::RequestResponse, false));
         let stages = |settings: AuditSettings| Stage::ALL.map(|stage| settings.records(stage));
         assert_eq!(stages(create), [false, true, true, false]);
         let get = policy.settings(None, &request_info("GET", "/api/v1/nodes/n"));
-        assert_eq!((get.level, get.omit_managers, stages(get)), (Level::Metadata, true, [false, true, true, true]));
+        assert_eq!(
+            (get.level, get.omit_managed_fields, stages(get)),
+            (Level::Metadata, true, [false, true, true, true])
+        );
         assert_eq!(stages(policy.settings(None, &request_info("DELETE", "/api/v1/nodes/n"))), [false; 4]);
     }
 
@@ -326,8 +333,8 @@ mod tests {
             ("rules: [{level: None, resources: [{group: a/v1}]}]", "rules[0].resources.group: Invalid value: \"a/v1\""),
             ("rules: [{level: None, resources: [{resourceNames: [a]}]}]", "requires at least one resource"),
         ] {
-            let rejected = policy(rest).unwrap_err();
-            assert!(rejected.contains(reason), "{rest}: {rejected}");
+            let error = policy(rest).unwrap_err();
+            assert!(error.contains(reason), "{rest}: {error}");
         }
         let other = Policy::parse(b"apiVersion: audit.k8s.io/v1beta1\nkind: Policy\n").unwrap_err();
         assert!(other.contains("audit.k8s.io/v1beta1"), "{other}");
@@ -338,6 +345,6 @@ mod tests {
         let document = serde_json::json!({
             "kind": KIND, "rules": [{"level": "None", "user": ["a"], "resources": [{"names": []}]}],
         });
-        assert_eq!(unknown(&document), ["user", "names"]);
+        assert_eq!(unknown_fields(&document), ["user", "names"]);
     }
 }

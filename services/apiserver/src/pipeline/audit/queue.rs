@@ -15,11 +15,11 @@ pub(super) struct Queue {
     /// The maximum batch size.
     pub(super) max_batch: usize,
     /// How long to wait for a batch to fill. With `None`, whatever is queued forms a batch.
-    pub(super) wait: Option<Duration>,
+    pub(super) max_wait: Option<Duration>,
     /// Each batch takes one token.
     pub(super) throttle: Option<TokenBucket>,
     /// Closes the queue when cancelled.
-    pub(super) end: CancellationToken,
+    pub(super) shutdown: CancellationToken,
 }
 
 // === impl Queue ===
@@ -29,8 +29,8 @@ impl Queue {
     pub(super) async fn next(&mut self) -> Option<Vec<Item>> {
         let mut batch = Vec::new();
         while batch.is_empty() {
-            let goes_on = self.fill(&mut batch).await;
-            if !goes_on && batch.is_empty() {
+            let is_open = self.fill(&mut batch).await;
+            if !is_open && batch.is_empty() {
                 return None;
             }
         }
@@ -42,11 +42,11 @@ impl Queue {
 
     /// Returns whether more events may follow.
     async fn fill(&mut self, batch: &mut Vec<Item>) -> bool {
-        let Some(wait) = self.wait else { return self.receive(batch, self.max_batch).await > 0 };
-        let until = Instant::now() + wait;
+        let Some(wait) = self.max_wait else { return self.receive(batch, self.max_batch).await > 0 };
+        let deadline = Instant::now() + wait;
         while batch.len() < self.max_batch {
-            let room = self.max_batch - batch.len();
-            match timeout_at(until, self.receive(batch, room)).await {
+            let limit = self.max_batch - batch.len();
+            match timeout_at(deadline, self.receive(batch, limit)).await {
                 Ok(0) => return false,
                 Ok(_) => {}
                 Err(_) => break,
@@ -55,13 +55,13 @@ impl Queue {
         true
     }
 
-    async fn receive(&mut self, batch: &mut Vec<Item>, room: usize) -> usize {
+    async fn receive(&mut self, batch: &mut Vec<Item>, limit: usize) -> usize {
         tokio::select! {
-            taken = self.items.recv_many(batch, room) => taken,
-            () = self.end.cancelled() => {
+            received = self.items.recv_many(batch, limit) => received,
+            () = self.shutdown.cancelled() => {
                 // Queued events are still delivered.
                 self.items.close();
-                self.items.recv_many(batch, room).await
+                self.items.recv_many(batch, limit).await
             }
         }
     }

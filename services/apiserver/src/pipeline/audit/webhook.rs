@@ -6,9 +6,9 @@ use bytes::Bytes;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::backend::{Destination, Item, lost};
+use super::backend::{Destination, Item, count_dropped};
 use super::queue::Queue;
-use crate::webhooks::{Remote, RetryPolicy};
+use crate::webhooks::{RemoteWebhook, RetryPolicy};
 
 /// The timeout of one attempt.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -19,31 +19,31 @@ const TOTAL_TIMEOUT: Duration = Duration::from_secs(3600);
 const MAX_IN_FLIGHT: usize = 1024;
 
 /// Sends batches concurrently until the queue closes.
-pub(super) async fn run(remote: Remote, pause: Duration, mut queue: Queue) {
-    let retry = RetryPolicy { once: ATTEMPT_TIMEOUT, pause, always: true };
-    let mut sent = JoinSet::new();
+pub(super) async fn run(remote: RemoteWebhook, initial_backoff: Duration, mut queue: Queue) {
+    let retry = RetryPolicy { attempt_timeout: ATTEMPT_TIMEOUT, initial_backoff, retry_all_errors: true };
+    let mut in_flight = JoinSet::new();
     while let Some(batch) = queue.next().await {
-        while sent.try_join_next().is_some() {}
-        while sent.len() >= MAX_IN_FLIGHT && sent.join_next().await.is_some() {}
-        sent.spawn(send(remote.clone(), retry, batch));
+        while in_flight.try_join_next().is_some() {}
+        while in_flight.len() >= MAX_IN_FLIGHT && in_flight.join_next().await.is_some() {}
+        in_flight.spawn(send(remote.clone(), retry, batch));
     }
-    while sent.join_next().await.is_some() {}
+    while in_flight.join_next().await.is_some() {}
 }
 
-async fn send(remote: Remote, retry: RetryPolicy, batch: Vec<Item>) {
-    let (events, waiting): (Vec<_>, Vec<_>) = batch.into_iter().map(|item| (item.text, item.done)).unzip();
-    let outcome = remote.call(list(&events), Instant::now() + TOTAL_TIMEOUT, &retry).await;
+async fn send(remote: RemoteWebhook, retry: RetryPolicy, batch: Vec<Item>) {
+    let (events, waiters): (Vec<_>, Vec<_>) = batch.into_iter().map(|item| (item.text, item.done)).unzip();
+    let outcome = remote.call(event_list(&events), Instant::now() + TOTAL_TIMEOUT, &retry).await;
     if let Err(reason) = &outcome {
-        lost(Destination::Webhook, events.len());
+        count_dropped(Destination::Webhook, events.len());
         tracing::error!(%reason, events = events.len(), "failed to send audit events");
     }
-    for done in waiting.into_iter().flatten() {
+    for done in waiters.into_iter().flatten() {
         // The receiver is gone if the request stopped waiting.
         let _ = done.send(outcome.is_ok());
     }
 }
 
-fn list(events: &[Vec<u8>]) -> Bytes {
+fn event_list(events: &[Vec<u8>]) -> Bytes {
     let head = br#"{"kind":"EventList","apiVersion":"audit.k8s.io/v1","metadata":{},"items":["#;
     [&head[..], &events.join(&b',')[..], &b"]}"[..]].concat().into()
 }

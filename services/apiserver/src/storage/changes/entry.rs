@@ -13,7 +13,7 @@ use super::redact::redact;
 use crate::cache::Cache;
 use crate::storage::codec::{self, Codec};
 use crate::storage::encryption::ENCRYPTED_PREFIX;
-use crate::storage::parts::Parts;
+use crate::storage::raw_object::RawObject;
 use crate::storage::{Encryption, follow, keys};
 
 /// A version of an object.
@@ -79,7 +79,7 @@ impl Decoder<'_> {
     }
 
     /// The entry for an object of a snapshot.
-    pub(super) async fn existing(&self, version: &KeyValue) -> Option<Entry> {
+    pub(super) async fn snapshot_entry(&self, version: &KeyValue) -> Option<Entry> {
         self.entry(Action::Observed, version, None).await
     }
 
@@ -89,8 +89,8 @@ impl Decoder<'_> {
         if resource == "leases.coordination.k8s.io" {
             return None;
         }
-        let before = self.json(&target, previous).await;
-        let after = self.json(&target, Some(version).filter(|_| action != Action::Deleted)).await;
+        let before = self.decode_json(&target, previous).await;
+        let after = self.decode_json(&target, Some(version).filter(|_| action != Action::Deleted)).await;
         let update = before.as_deref().zip(after.as_deref());
         let status_only = update.and_then(|(before, after)| is_status_only(before, after)).unwrap_or(false);
         if status_only && resource == "nodes" && update.is_some_and(|(before, after)| is_node_heartbeat(before, after))
@@ -98,7 +98,7 @@ impl Decoder<'_> {
             return None;
         }
         let latest = if action == Action::Deleted { &before } else { &after };
-        let (uid, object) = latest.as_ref().and_then(|json| unmanaged(json, version.mod_revision)).unzip();
+        let (uid, object) = latest.as_ref().and_then(|json| strip_managed_fields(json, version.mod_revision)).unzip();
         let mut object = object.filter(|_| action != Action::Deleted);
         if resource == "secrets" || version.value.starts_with(ENCRYPTED_PREFIX) {
             let before = before.as_deref().map(parse);
@@ -119,9 +119,9 @@ impl Decoder<'_> {
     }
 
     fn target<'k>(&self, key: &'k str) -> Option<Target<'k>> {
-        let known =
+        let registered =
             keys::resources(self.root, key).find_map(|(storage, rest)| Some((self.cache.codec(storage)?, rest)));
-        let (resource, codec, rest) = match known {
+        let (resource, codec, rest) = match registered {
             Some((codec, rest)) => (codec.kind.group_resource(), Some(codec), rest),
             None => {
                 let (storage, rest) = keys::resources(self.root, key).next()?;
@@ -134,9 +134,9 @@ impl Decoder<'_> {
     }
 
     /// A stored value, decrypted and as JSON.
-    async fn json(&self, target: &Target<'_>, version: Option<&KeyValue>) -> Option<Bytes> {
+    async fn decode_json(&self, target: &Target<'_>, version: Option<&KeyValue>) -> Option<Bytes> {
         let version = version?;
-        self.encryption.fetch_key(std::iter::once(&version.value)).await;
+        self.encryption.fetch_keys(std::iter::once(&version.value)).await;
         let value = self.encryption.decrypt(&target.resource, target.key, &version.value).ok()?.value;
         if !value.starts_with(protobuf::MAGIC) {
             return Some(value);
@@ -146,29 +146,34 @@ impl Decoder<'_> {
 }
 
 /// An object's uid, and its JSON with a `resourceVersion` and without `managedFields`.
-fn unmanaged(json: &[u8], revision: i64) -> Option<(String, Bytes)> {
-    let parts: Parts<'_> = serde_json::from_slice(json).ok()?;
-    let metadata: Parts<'_> = serde_json::from_str(parts.get("metadata")?).ok()?;
-    let (body, managers) = codec::print(&metadata, revision, &parts);
-    let mut object = [&body[..managers.start], &body[managers.end..body.len() - 1]].concat();
+fn strip_managed_fields(json: &[u8], revision: i64) -> Option<(String, Bytes)> {
+    let parts: RawObject<'_> = serde_json::from_slice(json).ok()?;
+    let metadata: RawObject<'_> = serde_json::from_str(parts.get("metadata")?).ok()?;
+    let (body, managed_fields) = codec::write_body(&metadata, revision, &parts);
+    let mut object = [&body[..managed_fields.start], &body[managed_fields.end..body.len() - 1]].concat();
     for (name, value) in parts.iter().filter(|(name, _)| matches!(*name, "apiVersion" | "kind")) {
-        codec::push(&mut object, name, value);
+        codec::push_member(&mut object, name, value);
     }
     object.push(b'}');
-    Some((metadata.read("uid"), object.into()))
+    Some((metadata.parse_or_default("uid"), object.into()))
 }
 
 /// Compares the stored text, which an API server prints the same way each time.
 fn is_status_only(before: &[u8], after: &[u8]) -> Option<bool> {
-    fn are_equal(a: &Parts<'_>, b: &Parts<'_>, ignored: &[&str]) -> bool {
+    fn are_equal(a: &RawObject<'_>, b: &RawObject<'_>, ignored: &[&str]) -> bool {
         let is_compared = |(name, _): &(&str, &str)| !ignored.contains(name);
         a.iter().filter(is_compared).eq(b.iter().filter(is_compared))
     }
-    let [before, after]: [Parts<'_>; 2] = [serde_json::from_slice(before).ok()?, serde_json::from_slice(after).ok()?];
+    let [before, after]: [RawObject<'_>; 2] =
+        [serde_json::from_slice(before).ok()?, serde_json::from_slice(after).ok()?];
     if !are_equal(&before, &after, &["metadata", "status"]) {
         return Some(false);
     }
-    Some(are_equal(&before.read("metadata"), &after.read("metadata"), &["managedFields", "resourceVersion"]))
+    Some(are_equal(
+        &before.parse_or_default("metadata"),
+        &after.parse_or_default("metadata"),
+        &["managedFields", "resourceVersion"],
+    ))
 }
 
 /// Whether two statuses of a Node differ only in when the kubelet last reported its conditions.
@@ -195,18 +200,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_object_gets_its_revision_and_loses_its_managed_fields() {
+    fn adds_revision_and_strips_managed_fields() {
         let mut object = json!({
             "apiVersion": "v1", "kind": "ConfigMap", "data": {"a": "1"},
             "metadata": {"name": "m", "uid": "u", "managedFields": [{"manager": "kubectl"}]},
         });
-        let (uid, json) = unmanaged(object.to_string().as_bytes(), 7).unwrap();
+        let (uid, json) = strip_managed_fields(object.to_string().as_bytes(), 7).unwrap();
         object["metadata"] = json!({"name": "m", "uid": "u", "resourceVersion": "7"});
         assert_eq!((uid.as_str(), serde_json::from_slice::<Value>(&json).unwrap()), ("u", object));
     }
 
     #[test]
-    fn labels_and_the_spec_are_more_than_status() {
+    fn label_and_spec_changes_are_not_status_only() {
         let before = br#"{"metadata":{"name":"a"},"spec":1,"status":1}"#;
         for (after, expected) in [
             (r#"{"metadata":{"managedFields":[],"name":"a"},"spec":1,"status":2}"#, true),
@@ -218,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_changes_nothing_but_its_time() {
+    fn detects_node_heartbeats() {
         let node = |status: &str, time: &str| {
             let conditions = json!([{"type": "Ready", "status": status, "lastHeartbeatTime": time}]);
             json!({"metadata": {"name": "n", "resourceVersion": time}, "status": {"conditions": conditions}})

@@ -24,9 +24,9 @@ use super::{author, compactor};
 use crate::error::Error;
 
 /// A page ends with the revision or the object that takes it past this size.
-const PAGE_BYTES: usize = 2 << 20;
+const MAX_PAGE_BYTES: usize = 2 << 20;
 /// Keys per page of a snapshot.
-const SNAPSHOT_KEYS: i64 = 250;
+const SNAPSHOT_PAGE_KEYS: i64 = 250;
 
 /// A part of the log, or of a snapshot.
 #[derive(Debug, Default, Serialize)]
@@ -38,7 +38,7 @@ pub(crate) struct Page {
     revision: i64,
     /// The time at which `revision` was current, or of the latest write in a snapshot's page. 0 if unknown.
     time_micros: i64,
-    /// Whether another page follows at once.
+    /// Whether another page is available immediately.
     more: bool,
     /// The key after which a snapshot continues.
     #[serde(rename = "continue", skip_serializing_if = "String::is_empty")]
@@ -54,7 +54,7 @@ pub(crate) struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// The changes that follow a revision of `store`. An empty `store` stands for the present one.
+    /// The changes that follow a revision of `store`. An empty `store` means the current one.
     pub(crate) async fn changes(&self, store: &str, after: i64) -> Result<Page, Error> {
         let now = jiff::Timestamp::now().as_microsecond();
         let (current, head) = self.head().await?;
@@ -65,9 +65,9 @@ impl Reader<'_> {
         let mut page = Page { store: current, revision: after.max(1), ..Page::default() };
         if page.revision < head {
             let mut last = page.revision;
-            let (sender, steps) = mpsc::channel(64);
+            let (sender, updates) = mpsc::channel(64);
             let watch = async move { follow::watch(self.client, &mut last, head, Versions::Both, &sender).await };
-            match tokio::join!(watch, self.fill(&mut page, steps)).0 {
+            match tokio::join!(watch, self.fill(&mut page, updates)).0 {
                 // `fill` drops its receiver when the page is full.
                 Ok(()) | Err(Error::Stopped(_)) => {}
                 Err(error) => return Err(error),
@@ -80,12 +80,12 @@ impl Reader<'_> {
         Ok(page)
     }
 
-    async fn fill(&self, page: &mut Page, mut steps: mpsc::Receiver<Feed>) {
+    async fn fill(&self, page: &mut Page, mut updates: mpsc::Receiver<Feed>) {
         let mut bytes = 0;
-        while bytes < PAGE_BYTES
-            && let Some(step) = steps.recv().await
+        while bytes < MAX_PAGE_BYTES
+            && let Some(update) = updates.recv().await
         {
-            let Feed::Revision { revision, events } = step else { continue };
+            let Feed::Revision { revision, events } = update else { continue };
             let author = author_of(&events);
             for event in &events {
                 let Some(version) = &event.kv else { continue };
@@ -97,14 +97,14 @@ impl Reader<'_> {
         }
     }
 
-    /// A page of all objects at a revision. Revision 0 selects the oldest one that can still be read, from which the log
-    /// continues, or the current one if that is older than `seen`: the log would repeat what the consumer has.
+    /// A page of all objects at a revision. Revision 0 selects the oldest one that can still be read, from which the
+    /// log continues, or the current one if that is older than `seen`: the log would repeat what the consumer has.
     pub(crate) async fn snapshot(&self, revision: i64, seen: i64, after: &str) -> Result<Page, Error> {
         let (store, head) = self.head().await?;
         if revision > 0 {
             return self.objects(store, revision, after).await;
         }
-        let oldest = compactor::compacted(self.client, self.deadline).await?.clamp(1, head.max(1));
+        let oldest = compactor::compacted_revision(self.client, self.deadline).await?.clamp(1, head.max(1));
         let start = if oldest < seen { head } else { oldest };
         match self.objects(store.clone(), start, after).await {
             // The store was compacted further than the API servers know, as it is after a restore.
@@ -118,14 +118,14 @@ impl Reader<'_> {
         if !after.is_empty() && !after.starts_with(&prefix) {
             return Err(Error::Compacted);
         }
-        let range = client::Page { after, limit: SNAPSHOT_KEYS, revision };
+        let range = client::PageRequest { after, limit: SNAPSHOT_PAGE_KEYS, revision };
         let response = self.client.page(&prefix, range, self.deadline).await?;
         let mut page = Page { store, revision, more: response.more, ..Page::default() };
         let versions = within_page_size(&response.kvs);
         page.more |= versions.len() < response.kvs.len();
         for version in versions {
             page.time_micros = page.time_micros.max(written_at(version));
-            page.items.extend(self.decoder.existing(version).await);
+            page.items.extend(self.decoder.snapshot_entry(version).await);
         }
         if let Some(last) = versions.last().filter(|_| page.more) {
             page.continue_key = String::from_utf8_lossy(&last.key).into_owned();
@@ -148,7 +148,7 @@ fn within_page_size(versions: &[KeyValue]) -> &[KeyValue] {
     let mut bytes = 0;
     let last = versions.iter().position(|version| {
         bytes += version.value.len();
-        bytes >= PAGE_BYTES
+        bytes >= MAX_PAGE_BYTES
     });
     last.map_or(versions, |last| &versions[..=last])
 }
@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_page_of_large_objects_is_cut_short_but_never_empty() {
+    fn page_is_size_limited_but_never_empty() {
         let page = |bytes, count| {
             within_page_size(&vec![KeyValue { value: vec![0; bytes].into(), ..KeyValue::default() }; count]).len()
         };

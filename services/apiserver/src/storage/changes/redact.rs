@@ -6,7 +6,7 @@
 use serde_json::{Map, Value};
 
 const REDACTED: &str = "(redacted)";
-/// Stands for a value that differs from the previous version's.
+/// Replaces a value that differs from the previous version's.
 const CHANGED: &str = "(redacted, changed)";
 
 const PUBLIC_FIELDS: [&str; 4] = ["apiVersion", "kind", "type", "immutable"];
@@ -31,14 +31,14 @@ pub(super) fn redact(object: &Value, previous: Option<&Value>) -> Value {
     map_fields(object, |name, value| match name {
         "metadata" => map_fields(value, |name, value| match name {
             _ if PUBLIC_METADATA.contains(&name) => value.clone(),
-            _ => hide(value, &previous["metadata"][name]),
+            _ => redact_value(value, &previous["metadata"][name]),
         }),
         _ if PUBLIC_FIELDS.contains(&name) => value.clone(),
-        _ => hide(value, &previous[name]),
+        _ => redact_value(value, &previous[name]),
     })
 }
 
-fn hide(value: &Value, previous: &Value) -> Value {
+fn redact_value(value: &Value, previous: &Value) -> Value {
     if value.is_object() {
         map_fields(value, |key, value| marker(value, &previous[key]))
     } else {
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_remain_and_values_do_not() {
+    fn keeps_keys_and_redacts_values() {
         let redacted = redact(&secret("hunter2"), None);
         assert!(!redacted.to_string().contains("hunter"), "{redacted}");
         assert_eq!(redacted["data"], json!({"user": REDACTED, "password": REDACTED}));
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_value_is_marked() {
+    fn marks_changed_values() {
         let redacted = redact(&secret("hunter3"), Some(&secret("hunter2")));
         assert!(!redacted.to_string().contains("hunter"), "{redacted}");
         assert_eq!(redacted["data"], json!({"user": REDACTED, "password": CHANGED}));

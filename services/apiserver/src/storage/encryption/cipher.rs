@@ -111,9 +111,9 @@ mod tests {
     use super::*;
 
     /// Decrypts a value that was encrypted with a key of ones and a nonce of twos.
-    fn decrypt(algorithm: Algorithm, key: usize, nonce: usize, text: &str) -> Vec<u8> {
-        let encrypted = [vec![2; nonce], hex::decode(text).unwrap()].concat();
-        algorithm.with_key(&vec![1; key]).unwrap().decrypt("/k", &encrypted).unwrap()
+    fn decrypt(algorithm: Algorithm, key_len: usize, nonce_len: usize, text: &str) -> Vec<u8> {
+        let encrypted = [vec![2; nonce_len], hex::decode(text).unwrap()].concat();
+        algorithm.with_key(&vec![1; key_len]).unwrap().decrypt("/k", &encrypted).unwrap()
     }
 
     /// Generated with `openssl enc -aes-128-cbc -K 0101… -iv 0202…` and similar commands.

@@ -29,17 +29,17 @@ struct Configuration {
 #[serde(default, deny_unknown_fields)]
 struct Rule {
     resources: Vec<String>,
-    providers: Vec<Choice>,
+    providers: Vec<ProviderConfig>,
 }
 
 /// A provider. Exactly one field must be set.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Choice {
+struct ProviderConfig {
     aesgcm: Option<Keys>,
     aescbc: Option<Keys>,
     secretbox: Option<Keys>,
-    kms: Option<Plugin>,
+    kms: Option<KmsConfig>,
     identity: Option<Identity>,
 }
 
@@ -62,7 +62,7 @@ struct Key {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "camelCase")]
-struct Plugin {
+struct KmsConfig {
     api_version: String,
     name: String,
     endpoint: String,
@@ -80,11 +80,11 @@ struct Builder {
 /// Parses a configuration, or returns all of its errors.
 pub(super) fn parse(text: &[u8]) -> Result<Encryption, String> {
     let Configuration { resources: rules } =
-        document::strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
+        document::parse_strict(text, "EncryptionConfiguration", &["apiserver.config.k8s.io/v1"])
             // The kind's name before 1.13, which upstream still accepts.
-            .or_else(|reason| document::strict(text, "EncryptionConfig", &["v1"]).map_err(|_| reason))?;
+            .or_else(|reason| document::parse_strict(text, "EncryptionConfig", &["v1"]).map_err(|_| reason))?;
     let (mut builder, at) = (Builder::default(), Path::new("resources"));
-    builder.at_least_one(&rules, &at);
+    builder.require_non_empty(&rules, &at);
     for (index, rule) in rules.iter().enumerate() {
         builder.rule(rule, &at.index(index));
     }
@@ -92,7 +92,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Encryption, String> {
 }
 
 impl Builder {
-    fn at_least_one<T>(&mut self, list: &[T], at: &Path) {
+    fn require_non_empty<T>(&mut self, list: &[T], at: &Path) {
         if list.is_empty() {
             self.errors.push(field::required(at, format!("at least one {at} is required")));
         }
@@ -101,9 +101,9 @@ impl Builder {
     fn rule(&mut self, rule: &Rule, at: &Path) {
         let resources = self.resources(&rule.resources, &at.child("resources"));
         let at = at.child("providers");
-        self.at_least_one(&rule.providers, &at);
-        let choices = rule.providers.iter().enumerate();
-        let providers: Vec<_> = choices.flat_map(|(index, choice)| self.providers(choice, &at.index(index))).collect();
+        self.require_non_empty(&rule.providers, &at);
+        let configs = rule.providers.iter().enumerate();
+        let providers: Vec<_> = configs.flat_map(|(index, config)| self.providers(config, &at.index(index))).collect();
         // A resource listed in several rules gets the providers of all of them.
         for resource in resources {
             self.encryption.resources.entry(resource).or_default().extend(providers.iter().cloned());
@@ -111,8 +111,8 @@ impl Builder {
     }
 
     fn resources(&mut self, names: &[String], at: &Path) -> Vec<GroupResource> {
-        self.at_least_one(names, at);
-        let resources: Vec<GroupResource> = names.iter().map(|name| resource(name)).collect();
+        self.require_non_empty(names, at);
+        let resources: Vec<GroupResource> = names.iter().map(|name| parse_resource(name)).collect();
         for (index, (name, resource)) in names.iter().zip(&resources).enumerate() {
             if resources[..index].contains(resource) {
                 self.errors.push(field::invalid(at, names, "the same resource cannot be specified multiple times"));
@@ -128,14 +128,14 @@ impl Builder {
                     self.errors.push(field::invalid(&at.index(index), name, reason));
                 }
             }
-            self.errors.extend(misnamed(name, resource).map(|reason| field::invalid(&at.index(index), name, reason)));
+            self.errors.extend(name_error(name, resource).map(|reason| field::invalid(&at.index(index), name, reason)));
         }
         resources
     }
 
     /// Returns one provider per key.
-    fn providers(&mut self, choice: &Choice, at: &Path) -> Vec<Provider> {
-        let reason = match (&choice.aesgcm, &choice.aescbc, &choice.secretbox, &choice.kms, &choice.identity) {
+    fn providers(&mut self, config: &ProviderConfig, at: &Path) -> Vec<Provider> {
+        let reason = match (&config.aesgcm, &config.aescbc, &config.secretbox, &config.kms, &config.identity) {
             (Some(keys), None, None, None, None) => return self.keys(Algorithm::AesGcm, keys, at),
             (None, Some(keys), None, None, None) => return self.keys(Algorithm::AesCbc, keys, at),
             (None, None, Some(keys), None, None) => return self.keys(Algorithm::Secretbox, keys, at),
@@ -159,10 +159,10 @@ impl Builder {
     }
 
     fn key(&mut self, algorithm: Algorithm, Key { name, secret }: &Key, at: &Path) -> Option<Provider> {
-        for (member, text) in [("name", name), ("secret", secret)] {
+        for (field_name, text) in [("name", name), ("secret", secret)] {
             if text.is_empty() {
-                let reason = format!("{member} is a mandatory field for a key");
-                self.errors.push(field::required(&at.child(member), reason));
+                let reason = format!("{field_name} is a mandatory field for a key");
+                self.errors.push(field::required(&at.child(field_name), reason));
                 return None;
             }
         }
@@ -178,8 +178,8 @@ impl Builder {
         Some(Provider::Key { prefix: format!("k8s:enc:{}:v1:{name}:", algorithm.name()), cipher: Arc::from(cipher) })
     }
 
-    fn plugin(&mut self, plugin: &Plugin, at: &Path) -> Option<Provider> {
-        let Plugin { api_version, name, endpoint, timeout, cachesize } = plugin;
+    fn plugin(&mut self, plugin: &KmsConfig, at: &Path) -> Option<Provider> {
+        let KmsConfig { api_version, name, endpoint, timeout, cachesize } = plugin;
         if name.is_empty() {
             self.errors.push(field::required(&at.child("name"), "name is a mandatory field for a provider"));
         }
@@ -209,20 +209,20 @@ impl Builder {
         };
         // `unix:///@name` is in Linux's abstract namespace.
         let socket = path.strip_prefix('@').map_or_else(|| format!("/{path}"), |name| format!("\0{name}"));
-        let kms = Kms::new(name, socket.into(), Duration::from_nanos(nanos?), self.encryption.responded.clone());
+        let kms = Kms::new(name, socket.into(), Duration::from_nanos(nanos?), self.encryption.plugin_healthy.clone());
         self.encryption.plugins.push(kms.clone());
         Some(Provider::Kms(kms))
     }
 }
 
 /// Reads `deployments.apps`; `secrets` and `*.` are of the core group.
-fn resource(name: &str) -> GroupResource {
+fn parse_resource(name: &str) -> GroupResource {
     let (resource, group) = name.split_once('.').unwrap_or((name, ""));
     GroupResource::new(group, resource)
 }
 
 /// Returns why a plausible-looking name would encrypt nothing.
-fn misnamed(name: &str, resource: &GroupResource) -> Option<&'static str> {
+fn name_error(name: &str, resource: &GroupResource) -> Option<&'static str> {
     Some(match (name, resource.group.as_str()) {
         _ if name.chars().any(char::is_uppercase) => "resource name should not contain capital letters",
         ("*", _) => "use '*.' to encrypt all the resources from core API group or *.* to encrypt all resources",

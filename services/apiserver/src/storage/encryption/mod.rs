@@ -1,8 +1,8 @@
 //! Encryption at rest, configured by upstream's EncryptionConfiguration.
 //!
 //! A resource has a list of providers. The first encrypts, and each decrypts the values with its prefix, such as
-//! `k8s:enc:aesgcm:v1:<key name>:`. A value that another provider decrypted is *stale*: any update rewrites it, which is
-//! how keys are rotated. KMS providers are in [`super::kms`].
+//! `k8s:enc:aesgcm:v1:<key name>:`. A value that another provider decrypted is *stale*: any update rewrites it, which
+//! is how keys are rotated. KMS providers are in [`super::kms`].
 
 mod cipher;
 mod configuration;
@@ -30,7 +30,7 @@ pub(crate) struct Encryption {
     resources: HashMap<GroupResource, Vec<Provider>>,
     plugins: Vec<Arc<Kms>>,
     /// Changes when a KMS plugin reports that it is healthy.
-    responded: Arc<watch::Sender<()>>,
+    plugin_healthy: Arc<watch::Sender<()>>,
 }
 
 /// A decrypted store value.
@@ -58,18 +58,18 @@ impl Encryption {
         configuration::parse(&text).map_err(|reason| Error::File { path: path.to_owned(), reason })
     }
 
-    /// The KMS plugins. The caller must run [`Kms::keep`] for each.
+    /// The KMS plugins. The caller must run [`Kms::poll`] for each.
     pub(crate) fn plugins(&self) -> &[Arc<Kms>] {
         &self.plugins
     }
 
     /// Changes when a KMS plugin responds, after which unreadable values may be readable.
     pub(crate) fn plugin_responses(&self) -> watch::Receiver<()> {
-        self.responded.subscribe()
+        self.plugin_healthy.subscribe()
     }
 
     /// Fetches the uncached keys of these values from the KMS plugins, so that [`Self::decrypt`] finds them.
-    pub(crate) async fn fetch_key<'v>(&self, values: impl Iterator<Item = &'v Bytes>) {
+    pub(crate) async fn fetch_keys<'v>(&self, values: impl Iterator<Item = &'v Bytes>) {
         if self.plugins.is_empty() {
             return;
         }
@@ -83,7 +83,7 @@ impl Encryption {
     }
 
     /// Whether decrypting a value needs a key that its KMS plugin has not provided yet.
-    pub(crate) fn is_locked(&self, value: &Bytes) -> bool {
+    pub(crate) fn is_key_missing(&self, value: &Bytes) -> bool {
         self.plugin_of(value).is_some_and(|(kms, encrypted)| !kms.has_key(encrypted))
     }
 
@@ -93,8 +93,8 @@ impl Encryption {
 
     /// Returns the providers of the most specific rule for a resource.
     fn providers(&self, resource: &GroupResource) -> &[Provider] {
-        let named = |name: &GroupResource| self.resources.get(name);
-        match named(resource).or_else(|| wildcards(resource).iter().find_map(named)) {
+        let lookup = |name: &GroupResource| self.resources.get(name);
+        match lookup(resource).or_else(|| wildcards(resource).iter().find_map(lookup)) {
             Some(providers) => providers,
             None => const { &[Provider::Identity] },
         }
@@ -102,7 +102,7 @@ impl Encryption {
 
     /// Encrypts a value for its store key.
     pub(crate) fn encrypt(&self, resource: &GroupResource, store_key: &str, value: Bytes) -> Result<Bytes, Error> {
-        if stays_plain(resource) {
+        if is_never_encrypted(resource) {
             return Ok(value);
         }
         let first = self.providers(resource).first().ok_or(ValueError::Unencryptable);
@@ -112,10 +112,11 @@ impl Encryption {
 
     /// Decrypts a store value. If a rule applies, an unencrypted value needs the `identity` provider.
     pub(crate) fn decrypt(&self, resource: &GroupResource, store_key: &str, value: &Bytes) -> Result<Decrypted, Error> {
-        if stays_plain(resource) && !value.starts_with(ENCRYPTED_PREFIX) {
+        if is_never_encrypted(resource) && !value.starts_with(ENCRYPTED_PREFIX) {
             return Ok(Decrypted { value: value.clone(), stale: false });
         }
-        let mut source = if value.starts_with(ENCRYPTED_PREFIX) { ValueError::NoProvider } else { ValueError::Plain };
+        let mut source =
+            if value.starts_with(ENCRYPTED_PREFIX) { ValueError::NoProvider } else { ValueError::NotEncrypted };
         for (index, provider) in self.providers(resource).iter().enumerate() {
             match provider.decrypt(store_key, value) {
                 Some(Ok(Decrypted { value, stale })) => return Ok(Decrypted { value, stale: stale || index > 0 }),
@@ -129,7 +130,7 @@ impl Encryption {
 
 /// Node port reservations are never encrypted: they are not served, so they could not be migrated to a new key. Those
 /// encrypted by an earlier release are decrypted like any other value.
-fn stays_plain(resource: &GroupResource) -> bool {
+fn is_never_encrypted(resource: &GroupResource) -> bool {
     resource.group.is_empty() && resource.resource == "rangeallocations"
 }
 

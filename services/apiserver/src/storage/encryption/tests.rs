@@ -3,7 +3,7 @@ use serde_json::{Value, json};
 use super::*;
 
 const SECRET: &str = "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=";
-const PLAIN: Bytes = Bytes::from_static(b"{}");
+const PLAINTEXT: Bytes = Bytes::from_static(b"{}");
 
 fn parse(rules: &[Value]) -> Result<Encryption, String> {
     let text =
@@ -19,20 +19,20 @@ fn rule(resources: &[&str], key: &str) -> Value {
 #[test]
 fn ciphertext_is_bound_to_its_key() {
     let (encryption, secrets) = (parse(&[rule(&["secrets"], "a")]).unwrap(), GroupResource::new("", "secrets"));
-    let encrypted = encryption.encrypt(&secrets, "/k", PLAIN).unwrap();
-    assert_eq!(encryption.decrypt(&secrets, "/k", &encrypted).unwrap(), Decrypted { value: PLAIN, stale: false });
+    let encrypted = encryption.encrypt(&secrets, "/k", PLAINTEXT).unwrap();
+    assert_eq!(encryption.decrypt(&secrets, "/k", &encrypted).unwrap(), Decrypted { value: PLAINTEXT, stale: false });
     assert!(encryption.decrypt(&secrets, "/other", &encrypted).is_err());
-    assert!(encryption.decrypt(&secrets, "/k", &Bytes::from("{}")).is_err(), "there is no identity");
+    assert!(encryption.decrypt(&secrets, "/k", &Bytes::from("{}")).is_err(), "the identity provider is not configured");
     assert!(Encryption::default().decrypt(&secrets, "/k", &encrypted).is_err());
     let rotated = parse(&[rule(&["secrets"], "b"), rule(&["secrets"], "a")]).unwrap();
-    assert_eq!(rotated.decrypt(&secrets, "/k", &encrypted).unwrap(), Decrypted { value: PLAIN, stale: true });
+    assert_eq!(rotated.decrypt(&secrets, "/k", &encrypted).unwrap(), Decrypted { value: PLAINTEXT, stale: true });
 }
 
 #[test]
 fn most_specific_rule_wins() {
     let rules = [rule(&["secrets"], "a"), rule(&["*.", "*.apps"], "b"), rule(&["*.*"], "c")];
     let encrypt = |rules: &[Value], group: &str, resource: &str| {
-        parse(rules).unwrap().encrypt(&GroupResource::new(group, resource), "/k", PLAIN).unwrap()
+        parse(rules).unwrap().encrypt(&GroupResource::new(group, resource), "/k", PLAINTEXT).unwrap()
     };
     assert!(encrypt(&rules, "", "secrets").starts_with(b"k8s:enc:aesgcm:v1:a:"));
     assert!(encrypt(&rules, "", "pods").starts_with(b"k8s:enc:aesgcm:v1:b:"));
@@ -45,8 +45,8 @@ fn most_specific_rule_wins() {
 fn reservations_are_decrypted_but_never_encrypted() {
     let encryption = parse(&[rule(&["*.*"], "a")]).unwrap();
     let reservations = crate::allocator::reservation_kind(trireme_kinds::Registry::builtin()).unwrap().group_resource();
-    assert_eq!(encryption.encrypt(&reservations, "/k", PLAIN).unwrap(), "{}");
-    for stored in [PLAIN, encryption.encrypt(&GroupResource::new("", "pods"), "/k", PLAIN).unwrap()] {
+    assert_eq!(encryption.encrypt(&reservations, "/k", PLAINTEXT).unwrap(), "{}");
+    for stored in [PLAINTEXT, encryption.encrypt(&GroupResource::new("", "pods"), "/k", PLAINTEXT).unwrap()] {
         assert_eq!(encryption.decrypt(&reservations, "/k", &stored).unwrap().value, "{}");
     }
 }
@@ -59,30 +59,33 @@ fn accepts_the_legacy_configuration_kind() {
 
 #[tokio::test]
 async fn rejects_invalid_configuration() {
-    let with = |providers: Value| vec![json!({"resources": ["secrets"], "providers": providers})];
-    let of = |resources: &[&str]| vec![rule(resources, "a")];
-    let key = |secret: &str| with(json!([{"aescbc": {"keys": [{"name": "a", "secret": secret}]}}]));
+    let with_providers = |providers: Value| vec![json!({"resources": ["secrets"], "providers": providers})];
+    let with_resources = |resources: &[&str]| vec![rule(resources, "a")];
+    let key = |secret: &str| with_providers(json!([{"aescbc": {"keys": [{"name": "a", "secret": secret}]}}]));
     let plugin = json!({"kms": {"apiVersion": "v2", "name": "a", "endpoint": "unix:///a"}});
-    let kms = |member: &str, value: Value| {
+    let kms = |field: &str, value: Value| {
         let mut plugin = plugin.clone();
-        plugin["kms"][member] = value;
-        with(json!([plugin]))
+        plugin["kms"][field] = value;
+        with_providers(json!([plugin]))
     };
     for (rules, reason) in [
         (vec![], "resources: Required value: at least one resources is required"),
-        (of(&[]), "at least one resources[0].resources is required"),
-        (of(&["Secrets"]), "should not contain capital letters"),
-        (of(&["*"]), "use '*.' to encrypt"),
-        (of(&["secrets.*"]), "across groups is not supported"),
-        (of(&["events.events.k8s.io"]), "Use 'events' instead"),
-        (of(&["secrets", "secrets."]), "cannot be specified multiple times"),
-        (of(&["secrets", "*."]), "using overlapping resources"),
-        ([of(&["*."]), of(&["secrets"])].concat(), r#"resource "secrets" is masked by earlier rule "*.""#),
-        (with(json!([])), "at least one resources[0].providers is required"),
-        (with(json!([{}])), "does not contain any of the expected providers"),
-        (with(json!([{"identity": {}, "aesgcm": {}}])), "more than one provider"),
-        (with(json!([{"rot13": {}}])), "unknown field"),
-        (with(json!([{"secretbox": {}}])), "at least one keys is required"),
+        (with_resources(&[]), "at least one resources[0].resources is required"),
+        (with_resources(&["Secrets"]), "should not contain capital letters"),
+        (with_resources(&["*"]), "use '*.' to encrypt"),
+        (with_resources(&["secrets.*"]), "across groups is not supported"),
+        (with_resources(&["events.events.k8s.io"]), "Use 'events' instead"),
+        (with_resources(&["secrets", "secrets."]), "cannot be specified multiple times"),
+        (with_resources(&["secrets", "*."]), "using overlapping resources"),
+        (
+            [with_resources(&["*."]), with_resources(&["secrets"])].concat(),
+            r#"resource "secrets" is masked by earlier rule "*.""#,
+        ),
+        (with_providers(json!([])), "at least one resources[0].providers is required"),
+        (with_providers(json!([{}])), "does not contain any of the expected providers"),
+        (with_providers(json!([{"identity": {}, "aesgcm": {}}])), "more than one provider"),
+        (with_providers(json!([{"rot13": {}}])), "unknown field"),
+        (with_providers(json!([{"secretbox": {}}])), "at least one keys is required"),
         (key(""), "secret is a mandatory field for a key"),
         (key("?"), r#""REDACTED": secrets must be base64 encoded"#),
         (key("AAAA"), "got 3, expected one of [16 24 32]"),
@@ -91,9 +94,9 @@ async fn rejects_invalid_configuration() {
         (kms("endpoint", json!("tcp://a")), "only unix is supported"),
         (kms("timeout", json!("0s")), "timeout should be a positive value"),
         (kms("cachesize", json!(1)), "cachesize is not supported in v2"),
-        (with(json!([plugin, plugin])), "names must be unique"),
+        (with_providers(json!([plugin, plugin])), "names must be unique"),
     ] {
-        let rejected = parse(&rules).err().expect(reason);
-        assert!(rejected.contains(reason), "{rejected}");
+        let error = parse(&rules).err().expect(reason);
+        assert!(error.contains(reason), "{error}");
     }
 }

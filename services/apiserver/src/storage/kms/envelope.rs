@@ -1,8 +1,8 @@
 //! Envelope encryption, in the format of upstream's `EncryptedObject`.
 //!
 //! Each value has its own key, derived by HKDF-SHA256 from a seed and 32 random bytes that precede the nonce and the
-//! ciphertext. The seed is stored alongside, encrypted by the plugin. Values from older API servers, whose key the plugin
-//! encrypted directly, can be read too.
+//! ciphertext. The seed is stored alongside, encrypted by the plugin. Values from older API servers, whose key the
+//! plugin encrypted directly, can be read too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -16,17 +16,17 @@ use trireme_machinery::names;
 use trireme_proto::kms::v2::{EncryptedDekSourceType, EncryptedObject};
 
 /// The length of a seed, and of the info that a key is derived from along with it.
-pub(super) const SEED: usize = 32;
-const INFO: usize = 32;
+pub(super) const SEED_LEN: usize = 32;
+const INFO_LEN: usize = 32;
 /// The maximum lengths of key ids, encrypted keys and annotations.
-const KEY_ID: usize = 1 << 10;
-const ENCRYPTED: usize = 1 << 10;
-const ANNOTATIONS: usize = 32 << 10;
+const MAX_KEY_ID_BYTES: usize = 1 << 10;
+const MAX_DEK_SOURCE_BYTES: usize = 1 << 10;
+const MAX_ANNOTATIONS_BYTES: usize = 32 << 10;
 
 /// The source of a value's key: what the KMS plugin needs to decrypt it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Source {
-    pub(super) seed: bool,
+pub(super) struct DekSource {
+    pub(super) is_seed: bool,
     pub(super) encrypted: Bytes,
     pub(super) key_id: String,
     pub(super) annotations: BTreeMap<String, Bytes>,
@@ -40,13 +40,13 @@ pub(super) enum Secret {
     Seed(Prk),
 }
 
-// === impl Source ===
+// === impl DekSource ===
 
-impl Source {
+impl DekSource {
     /// Parses an encrypted value into its key source and data.
-    pub(super) fn read(value: &[u8]) -> Result<(Self, Bytes), String> {
+    pub(super) fn parse(value: &[u8]) -> Result<(Self, Bytes), String> {
         let object = EncryptedObject::decode(value).map_err(|error| error.to_string())?;
-        let seed = match EncryptedDekSourceType::try_from(object.encrypted_dek_source_type) {
+        let is_seed = match EncryptedDekSourceType::try_from(object.encrypted_dek_source_type) {
             Ok(EncryptedDekSourceType::AesGcmKey) => false,
             Ok(EncryptedDekSourceType::HkdfSha256XnonceAesGcmSeed) => true,
             Err(_) => return Err(format!("unknown encryptedDEKSourceType: {}", object.encrypted_dek_source_type)),
@@ -54,13 +54,13 @@ impl Source {
         if object.encrypted_data.is_empty() {
             return Err("encrypted data is empty".to_owned());
         }
-        let source = Self::new(seed, object.encrypted_dek_source, object.key_id, object.annotations)?;
+        let source = Self::new(is_seed, object.encrypted_dek_source, object.key_id, object.annotations)?;
         Ok((source, object.encrypted_data))
     }
 
     /// Creates a source, with upstream's validation.
     pub(super) fn new(
-        seed: bool,
+        is_seed: bool,
         encrypted: Bytes,
         key_id: String,
         annotations: HashMap<String, Bytes>,
@@ -69,18 +69,18 @@ impl Source {
         if encrypted.is_empty() {
             return Err("failed to validate encrypted DEK source: encrypted DEK source is empty".to_owned());
         }
-        if length > ENCRYPTED {
+        if length > MAX_DEK_SOURCE_BYTES {
             return Err(format!(
                 "failed to validate encrypted DEK source: encrypted DEK source is {length} bytes, which exceeds the max \
-                 size of {ENCRYPTED}"
+                 size of {MAX_DEK_SOURCE_BYTES}"
             ));
         }
         check_key_id(&key_id).map_err(|reason| format!("failed to validate key id: {reason}"))?;
         let size: usize = annotations.iter().map(|(key, value)| key.len() + value.len()).sum();
-        if size > ANNOTATIONS {
+        if size > MAX_ANNOTATIONS_BYTES {
             return Err(format!(
                 "failed to validate annotations: total size of annotations is {size}, which exceeds the max size of \
-                 {ANNOTATIONS}"
+                 {MAX_ANNOTATIONS_BYTES}"
             ));
         }
         for key in annotations.keys() {
@@ -89,12 +89,12 @@ impl Source {
                 return Err(format!("failed to validate annotations: annotations: Invalid value: {key:?}: {reason}"));
             }
         }
-        Ok(Self { seed, encrypted, key_id, annotations: annotations.into_iter().collect() })
+        Ok(Self { is_seed, encrypted, key_id, annotations: annotations.into_iter().collect() })
     }
 
     /// Builds the value to store.
     pub(super) fn wrap(&self, data: Vec<u8>) -> Vec<u8> {
-        let kind = if self.seed {
+        let kind = if self.is_seed {
             EncryptedDekSourceType::HkdfSha256XnonceAesGcmSeed
         } else {
             EncryptedDekSourceType::AesGcmKey
@@ -114,7 +114,9 @@ impl Source {
 pub(super) fn check_key_id(key_id: &str) -> Result<(), String> {
     match key_id.len() {
         0 => Err("keyID is empty".to_owned()),
-        length if length > KEY_ID => Err(format!("keyID is {length} bytes, which exceeds the max size of {KEY_ID}")),
+        length if length > MAX_KEY_ID_BYTES => {
+            Err(format!("keyID is {length} bytes, which exceeds the max size of {MAX_KEY_ID_BYTES}"))
+        }
         _ => Ok(()),
     }
 }
@@ -123,25 +125,25 @@ pub(super) fn check_key_id(key_id: &str) -> Result<(), String> {
 
 impl Secret {
     /// Creates a secret from the plugin's plaintext.
-    pub(super) fn new(seed: bool, plain: &[u8]) -> Result<Self, String> {
-        if !seed {
-            return key(plain)
+    pub(super) fn new(is_seed: bool, plaintext: &[u8]) -> Result<Self, String> {
+        if !is_seed {
+            return aes_key(plaintext)
                 .map(|key| Self::Key(Box::new(key)))
-                .ok_or_else(|| format!("invalid key size {}", plain.len()));
+                .ok_or_else(|| format!("invalid key size {}", plaintext.len()));
         }
-        if plain.len() < SEED {
-            return Err(format!("invalid seed length {} used for key generation", plain.len()));
+        if plaintext.len() < SEED_LEN {
+            return Err(format!("invalid seed length {} used for key generation", plaintext.len()));
         }
-        Ok(Self::Seed(Prk::new_less_safe(HKDF_SHA256, plain)))
+        Ok(Self::Seed(Prk::new_less_safe(HKDF_SHA256, plaintext)))
     }
 
     /// Encrypts a value for its store key. Returns `None` for a secret that is only used to decrypt.
     pub(super) fn encrypt(&self, store_key: &str, value: &[u8]) -> Option<Vec<u8>> {
         let Self::Seed(seed) = self else { return None };
-        let mut out = vec![0; INFO + NONCE_LEN];
+        let mut out = vec![0; INFO_LEN + NONCE_LEN];
         rand::rng().fill_bytes(&mut out);
-        let key = derive(seed, &out[..INFO])?;
-        let nonce = Nonce::try_assume_unique_for_key(&out[INFO..]).ok()?;
+        let key = derive(seed, &out[..INFO_LEN])?;
+        let nonce = Nonce::try_assume_unique_for_key(&out[INFO_LEN..]).ok()?;
         let mut text = value.to_vec();
         key.seal_in_place_append_tag(nonce, Aad::from(store_key.as_bytes()), &mut text).ok()?;
         out.append(&mut text);
@@ -153,7 +155,7 @@ impl Secret {
         match self {
             Self::Key(key) => decrypt(key, store_key, data),
             Self::Seed(seed) => {
-                let (info, data) = data.split_at_checked(INFO)?;
+                let (info, data) = data.split_at_checked(INFO_LEN)?;
                 decrypt(&derive(seed, info)?, store_key, data)
             }
         }
@@ -166,8 +168,8 @@ impl fmt::Debug for Secret {
     }
 }
 
-fn key(plain: &[u8]) -> Option<LessSafeKey> {
-    UnboundKey::new(&AES_256_GCM, plain).ok().map(LessSafeKey::new)
+fn aes_key(plaintext: &[u8]) -> Option<LessSafeKey> {
+    UnboundKey::new(&AES_256_GCM, plaintext).ok().map(LessSafeKey::new)
 }
 
 /// Derives a key from a seed and `info`.
@@ -192,9 +194,9 @@ mod tests {
 
     const KEY: &str = "/registry/secrets/a/b";
 
-    fn source() -> Source {
+    fn source() -> DekSource {
         let annotations = HashMap::from([("a.example".to_owned(), Bytes::from("x"))]);
-        Source::new(true, Bytes::from("sealed"), "1".to_owned(), annotations).unwrap()
+        DekSource::new(true, Bytes::from("sealed"), "1".to_owned(), annotations).unwrap()
     }
 
     /// Generated with Go's crypto/hkdf and crypto/cipher from a seed of bytes 0 to 31, info of 100 to 131 and a nonce
@@ -214,9 +216,9 @@ mod tests {
     fn ciphertext_is_bound_to_its_key() {
         let secret = Secret::new(true, &[7; 32]).unwrap();
         let (first, second) = (secret.encrypt(KEY, b"{}").unwrap(), secret.encrypt(KEY, b"{}").unwrap());
-        assert_ne!(first[..INFO], second[..INFO], "each value has a key of its own");
-        let (read, data) = Source::read(&source().wrap(first)).unwrap();
-        assert_eq!(read, source());
+        assert_ne!(first[..INFO_LEN], second[..INFO_LEN], "each value has a key of its own");
+        let (parsed, data) = DekSource::parse(&source().wrap(first)).unwrap();
+        assert_eq!(parsed, source());
         assert_eq!(secret.decrypt(KEY, &data).unwrap(), "{}");
         assert!(secret.decrypt("/registry/secrets/a/c", &data).is_none());
         assert!(Secret::new(false, &[7; 32]).unwrap().encrypt(KEY, b"{}").is_none());
@@ -226,13 +228,13 @@ mod tests {
     fn validates_plugin_responses() {
         let check = |encrypted: usize, key_id: usize, annotation: &str| {
             let annotations = HashMap::from([(annotation.to_owned(), Bytes::new())]);
-            Source::new(true, vec![0; encrypted].into(), "k".repeat(key_id), annotations).err()
+            DekSource::new(true, vec![0; encrypted].into(), "k".repeat(key_id), annotations).err()
         };
         assert_eq!(check(1, 1, "a.example"), None);
         assert!(check(0, 1, "a.example").unwrap().ends_with("encrypted DEK source is empty"));
         assert!(check(1025, 1, "a.example").unwrap().contains("is 1025 bytes, which exceeds the max size of 1024"));
         assert!(check(1, 0, "a.example").unwrap().ends_with("keyID is empty"));
         assert!(check(1, 1, "example").unwrap().contains("at least two segments"));
-        assert!(Source::read(b"\xff").is_err());
+        assert!(DekSource::parse(b"\xff").is_err());
     }
 }

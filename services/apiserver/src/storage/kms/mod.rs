@@ -1,8 +1,9 @@
 //! Encryption with a KMS v2 plugin.
 //!
-//! Each provider has one task ([`Kms::poll`]), which polls the plugin's status and has it encrypt a new seed whenever its
-//! key ID changes. Writers use the latest seed. If the plugin stays unresponsive, writes fail, so that a revoked key is not
-//! used indefinitely. The seeds of other replicas and earlier runs are decrypted on first use ([`Kms::fetch_key`]).
+//! Each provider has one task ([`Kms::poll`]), which polls the plugin's status and has it encrypt a new seed whenever
+//! its key ID changes. Writers use the latest seed. If the plugin stays unresponsive, writes fail, so that a revoked
+//! key is not used indefinitely. The seeds of other replicas and earlier runs are decrypted on first use
+//! ([`Kms::fetch_key`]).
 
 mod envelope;
 
@@ -24,7 +25,7 @@ use uuid::Uuid;
 
 use crate::error::ValueError;
 use crate::lookup_cache::LookupCache;
-use envelope::{SEED, Secret, Source};
+use envelope::{DekSource, SEED_LEN, Secret};
 
 /// The polling intervals for a healthy and an unhealthy plugin.
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(20);
@@ -41,26 +42,26 @@ pub(crate) struct Kms {
     client: KeyManagementServiceClient<Channel>,
     /// The timeout of plugin calls.
     call_timeout: Duration,
-    current: ArcSwapOption<Current>,
+    current: ArcSwapOption<CurrentKey>,
     /// The plugin's responses to decryption requests. They only expire: the watch cache needs all keys at once.
-    known: LookupCache<Result<Arc<Secret>, String>, Source>,
+    secrets: LookupCache<Result<Arc<Secret>, String>, DekSource>,
     /// The plugin's error, or `None` if it is healthy.
     health_error: ArcSwap<Option<String>>,
     /// Notified when the plugin responds, after which unreadable values may be readable.
-    responded: Arc<watch::Sender<()>>,
+    plugin_healthy: Arc<watch::Sender<()>>,
     /// Notified when a call fails.
     failed: Notify,
 }
 
 /// The key material currently used for encryption.
-struct Current {
-    source: Source,
+struct CurrentKey {
+    source: DekSource,
     secret: Arc<Secret>,
-    until: Instant,
+    expires_at: Instant,
 }
 
 /// Why a call failed.
-struct Failure {
+struct CallError {
     reason: String,
     /// Whether the plugin did not respond.
     unresponsive: bool,
@@ -69,13 +70,13 @@ struct Failure {
 // === impl Kms ===
 
 impl Kms {
-    /// Creates a provider. The plugin need not be running yet. `responded` changes whenever the plugin reports that it
-    /// is healthy.
+    /// Creates a provider. The plugin need not be running yet. `plugin_healthy` changes whenever the plugin reports
+    /// that it is healthy.
     pub(crate) fn new(
         name: &str,
         socket: PathBuf,
         call_timeout: Duration,
-        responded: Arc<watch::Sender<()>>,
+        plugin_healthy: Arc<watch::Sender<()>>,
     ) -> Arc<Self> {
         // The address is unused, except by plugins that expect this one.
         let channel =
@@ -89,9 +90,9 @@ impl Kms {
             client: KeyManagementServiceClient::new(channel),
             call_timeout,
             current: ArcSwapOption::empty(),
-            known: LookupCache::new(usize::MAX),
+            secrets: LookupCache::new(usize::MAX),
             health_error: ArcSwap::from_pointee(Some("the plugin has not been checked yet".to_owned())),
-            responded,
+            plugin_healthy,
             failed: Notify::new(),
         })
     }
@@ -106,18 +107,18 @@ impl Kms {
         &self.prefix
     }
 
-    /// Returns the plugin's error, if it is unhealthy.
-    pub(crate) fn health_error(&self) -> Result<(), String> {
+    /// Returns an error if the plugin is unhealthy.
+    pub(crate) fn health(&self) -> Result<(), String> {
         self.health_error.load().as_ref().clone().map_or(Ok(()), Err)
     }
 
     /// Polls the plugin forever.
     pub(crate) async fn poll(self: Arc<Self>) {
         loop {
-            if self.health_error().is_ok() {
+            if self.health().is_ok() {
                 let _ = timeout(HEALTHY_INTERVAL, self.failed.notified()).await;
             }
-            if self.health_error().is_err() {
+            if self.health().is_err() {
                 sleep(UNHEALTHY_INTERVAL).await;
             }
             self.check().await;
@@ -134,16 +135,16 @@ impl Kms {
             Ok(()) => tracing::debug!(provider = self.name, "the KMS plugin is healthy"),
             Err(reason) => tracing::warn!("{reason}"),
         }
-        let healthy = outcome.is_ok();
+        let is_healthy = outcome.is_ok();
         self.health_error.store(Arc::new(outcome.err()));
-        if healthy {
-            self.responded.send_replace(());
+        if is_healthy {
+            self.plugin_healthy.send_replace(());
         }
     }
 
     async fn refresh(&self) -> Result<(), String> {
         // Measured from before the response, because this is an upper bound.
-        let until = Instant::now() + SEED_TTL;
+        let expires_at = Instant::now() + SEED_TTL;
         let mut client = self.client.clone();
         let status = self.call("Status", client.status(StatusRequest {})).await?;
         if status.healthz != "ok" {
@@ -156,14 +157,14 @@ impl Kms {
         if let Some(current) = self.current.load_full().filter(|current| current.source.key_id == status.key_id) {
             let (source, secret) = (current.source.clone(), current.secret.clone());
             self.cache_secret(source.clone(), Ok(secret.clone()));
-            self.current.store(Some(Arc::new(Current { source, secret, until })));
+            self.current.store(Some(Arc::new(CurrentKey { source, secret, expires_at })));
             return Ok(());
         }
-        let mut seed = [0; SEED];
+        let mut seed = [0; SEED_LEN];
         rand::rng().fill_bytes(&mut seed);
         let request = EncryptRequest { plaintext: Bytes::copy_from_slice(&seed), uid: Uuid::new_v4().to_string() };
         let encrypted = self.call("Encrypt", client.encrypt(request)).await?;
-        let source = Source::new(true, encrypted.ciphertext, encrypted.key_id, encrypted.annotations)?;
+        let source = DekSource::new(true, encrypted.ciphertext, encrypted.key_id, encrypted.annotations)?;
         if source.key_id != status.key_id {
             return Err(
                 "failed to rotate DEK: the plugin encrypted with a different key ID than it reported".to_owned()
@@ -171,7 +172,7 @@ impl Kms {
         }
         let secret = Arc::new(Secret::new(true, &seed)?);
         self.cache_secret(source.clone(), Ok(secret.clone()));
-        self.current.store(Some(Arc::new(Current { source, secret, until })));
+        self.current.store(Some(Arc::new(CurrentKey { source, secret, expires_at })));
         tracing::info!(provider = self.name, "encrypting with a new KMS key");
         Ok(())
     }
@@ -179,11 +180,11 @@ impl Kms {
     /// Encrypts a value for its store key.
     pub(crate) fn encrypt(&self, store_key: &str, value: &[u8]) -> Result<Bytes, ValueError> {
         let Some(current) = self.current.load_full() else {
-            let reason = self.health_error().err().unwrap_or_default();
+            let reason = self.health().err().unwrap_or_default();
             return Err(ValueError::Kms(format!("the KMS plugin has not provided a key yet: {reason}")));
         };
-        if Instant::now() > current.until {
-            let reason = self.health_error().err().unwrap_or_default();
+        if Instant::now() > current.expires_at {
+            let reason = self.health().err().unwrap_or_default();
             return Err(ValueError::Kms(format!("encryptedDEKSource expired: {reason}")));
         }
         let data = current.secret.encrypt(store_key, value).ok_or(ValueError::Unencryptable)?;
@@ -193,20 +194,20 @@ impl Kms {
     /// Decrypts a value (without its prefix), and returns whether it is stale: encrypted with an earlier key of the
     /// plugin, or without a seed.
     pub(crate) fn decrypt(&self, store_key: &str, encrypted: &[u8]) -> Result<(Bytes, bool), ValueError> {
-        let (source, data) = Source::read(encrypted).map_err(ValueError::Kms)?;
-        let secret = self.secret(&source).ok_or(ValueError::Locked)?;
+        let (source, data) = DekSource::parse(encrypted).map_err(ValueError::Kms)?;
+        let secret = self.secret(&source).ok_or(ValueError::DekUnavailable)?;
         let is_current = self.current.load_full().is_some_and(|current| current.source.key_id == source.key_id);
-        Ok((secret.decrypt(store_key, &data).ok_or(ValueError::NoProvider)?, !is_current || !source.seed))
+        Ok((secret.decrypt(store_key, &data).ok_or(ValueError::NoProvider)?, !is_current || !source.is_seed))
     }
 
-    /// Asks the plugin for the key of a value (without its prefix), unless it is cached. Skips the call if the plugin
-    /// is known to be unresponsive, or has just rejected this key.
+    /// Requests from the plugin the key of a value (without its prefix), unless it is cached. Skips the call if the
+    /// plugin is known to be unresponsive, or has just rejected this key.
     pub(crate) async fn fetch_key(&self, encrypted: &[u8]) -> Result<(), String> {
-        let (source, _) = Source::read(encrypted)?;
-        if let Some(cached) = self.known.get(&source) {
+        let (source, _) = DekSource::parse(encrypted)?;
+        if let Some(cached) = self.secrets.get(&source) {
             return cached.map(|_| ());
         }
-        self.health_error()?;
+        self.health()?;
         let request = DecryptRequest {
             ciphertext: source.encrypted.clone(),
             uid: Uuid::new_v4().to_string(),
@@ -215,7 +216,7 @@ impl Kms {
         };
         let mut client = self.client.clone();
         let response = match self.call("Decrypt", client.decrypt(request)).await {
-            Err(Failure { reason, unresponsive: true }) => {
+            Err(CallError { reason, unresponsive: true }) => {
                 // Spare the next value this timeout: the plugin must pass a health check first.
                 self.health_error.store(Arc::new(Some(reason.clone())));
                 self.failed.notify_one();
@@ -223,7 +224,7 @@ impl Kms {
             }
             response => response.map_err(String::from),
         };
-        let secret = response.and_then(|plain| Secret::new(source.seed, &plain.plaintext));
+        let secret = response.and_then(|decrypted| Secret::new(source.is_seed, &decrypted.plaintext));
         let outcome = secret.as_ref().map(|_| ()).map_err(Clone::clone);
         self.cache_secret(source, secret.map(Arc::new));
         outcome
@@ -231,24 +232,24 @@ impl Kms {
 
     /// Whether the key of a value (without its prefix) is cached. A malformed value has no key.
     pub(crate) fn has_key(&self, encrypted: &[u8]) -> bool {
-        Source::read(encrypted).map_or(true, |(source, _)| self.secret(&source).is_some())
+        DekSource::parse(encrypted).map_or(true, |(source, _)| self.secret(&source).is_some())
     }
 
-    fn secret(&self, source: &Source) -> Option<Arc<Secret>> {
-        self.known.get(source)?.ok()
+    fn secret(&self, source: &DekSource) -> Option<Arc<Secret>> {
+        self.secrets.get(source)?.ok()
     }
 
-    fn cache_secret(&self, source: Source, secret: Result<Arc<Secret>, String>) {
+    fn cache_secret(&self, source: DekSource, secret: Result<Arc<Secret>, String>) {
         // A rejection may be temporary.
         let ttl = if secret.is_ok() { KEY_CACHE_TTL } else { UNHEALTHY_INTERVAL };
-        self.known.put(source, secret, ttl);
+        self.secrets.put(source, secret, ttl);
     }
 
     async fn call<T>(
         &self,
         method: &'static str,
         call: impl Future<Output = Result<tonic::Response<T>, tonic::Status>>,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CallError> {
         let started = Instant::now();
         let response = match timeout(self.call_timeout, call).await {
             Ok(response) => response,
@@ -262,17 +263,17 @@ impl Kms {
         ];
         metrics::histogram!("apiserver_envelope_encryption_kms_operations_latency_seconds", &labels)
             .record(started.elapsed().as_secs_f64());
-        response.map(tonic::Response::into_inner).map_err(|status| Failure {
+        response.map(tonic::Response::into_inner).map_err(|status| CallError {
             reason: format!("failed to perform {method} of the KMS plugin: {code:?}: {}", status.message()),
             unresponsive: matches!(code, tonic::Code::DeadlineExceeded | tonic::Code::Unavailable),
         })
     }
 }
 
-// === impl Failure ===
+// === impl CallError ===
 
-impl From<Failure> for String {
-    fn from(failure: Failure) -> Self {
+impl From<CallError> for String {
+    fn from(failure: CallError) -> Self {
         failure.reason
     }
 }

@@ -68,7 +68,7 @@ impl Reconciler for NodeController {
             let patch = conditional_patch(&node, json!({"status": {"addresses": addresses}}));
             node = self.api.patch_status(&key.name, &params, &patch).await?;
         }
-        if let Some(patch) = plan::initialization(&node, &instance) {
+        if let Some(patch) = plan::init_patch(&node, &instance) {
             self.api.patch(&key.name, &params, &conditional_patch(&node, patch)).await?;
             tracing::info!(node = key.name, provider_id = instance.provider_id, "initialized node");
             self.events.event(&node, EventType::Normal, "Synced", "Node synced successfully");

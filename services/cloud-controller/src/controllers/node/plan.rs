@@ -1,4 +1,4 @@
-//! Decides what a Node takes over from its instance.
+//! Decides which fields of a Node are set from its instance.
 
 use k8s_openapi::api::core::v1::{Node, NodeAddress};
 use serde_json::{Map, Value, json};
@@ -19,9 +19,9 @@ pub(super) fn needs_sync(old: &Node, new: &Node) -> bool {
 
 /// The merge patch that initializes a Node, unless it is initialized.
 ///
-/// Unlike upstream, this includes untainted Nodes that registered before the cluster had a provider, and it keeps labels
-/// that the Node already has, because Pods and volumes may select them.
-pub(super) fn initialization(node: &Node, instance: &InstanceMetadata) -> Option<Value> {
+/// Unlike upstream, this includes untainted Nodes that registered before the cluster had a provider, and it keeps
+/// labels that the Node already has, because Pods and volumes may select them.
+pub(super) fn init_patch(node: &Node, instance: &InstanceMetadata) -> Option<Value> {
     if node.provider_id().is_some() && !node.has_taint(UNINITIALIZED_TAINT) {
         return None;
     }
@@ -41,8 +41,8 @@ pub(super) fn initialization(node: &Node, instance: &InstanceMetadata) -> Option
     }))
 }
 
-/// The addresses that the Node should have, if they differ. They are the kubelet's to report unless it left them to the
-/// provider, and its `--node-ip` takes precedence.
+/// The Node's desired addresses, if they differ from the current ones. The kubelet reports them unless it delegates
+/// that to the provider, and its `--node-ip` takes precedence.
 pub(super) fn addresses(node: &Node, instance: &InstanceMetadata) -> Option<Vec<NodeAddress>> {
     let address = instance.address.to_string();
     let is_delegated = match annotation(node, PROVIDED_NODE_IP) {
@@ -51,8 +51,8 @@ pub(super) fn addresses(node: &Node, instance: &InstanceMetadata) -> Option<Vec<
     };
     let internal = NodeAddress { type_: "InternalIP".to_owned(), address };
     let others = node.addresses().iter().filter(|address| address.type_ != "InternalIP").cloned();
-    let wanted: Vec<NodeAddress> = [internal].into_iter().chain(others).collect();
-    (is_delegated && wanted != node.addresses()).then_some(wanted)
+    let desired: Vec<NodeAddress> = [internal].into_iter().chain(others).collect();
+    (is_delegated && desired != node.addresses()).then_some(desired)
 }
 
 #[cfg(test)]
@@ -85,30 +85,30 @@ mod tests {
             }},
             "spec": {"providerID": "cloud://a", "taints": [taint("gpu")]},
         });
-        assert_eq!(initialization(&node, &instance()), Some(expected));
+        assert_eq!(init_patch(&node, &instance()), Some(expected));
     }
 
     #[test]
     fn an_existing_node_is_adopted_once_and_keeps_its_zone() {
         let node = from_json(&json!({"metadata": {"labels": {"topology.kubernetes.io/zone": "rack-7"}}}));
-        let patch = initialization(&node, &instance()).unwrap();
+        let patch = init_patch(&node, &instance()).unwrap();
         assert_eq!(patch["spec"]["providerID"], "cloud://a");
         assert!(patch["metadata"]["labels"].get("topology.kubernetes.io/zone").is_none());
-        assert_eq!(initialization(&from_json(&json!({"spec": {"providerID": "cloud://a"}})), &instance()), None);
+        assert_eq!(init_patch(&from_json(&json!({"spec": {"providerID": "cloud://a"}})), &instance()), None);
     }
 
     #[test]
     fn addresses_are_set_only_where_the_kubelet_agrees() {
         let hostname = json!({"type": "Hostname", "address": "a"});
-        let wanted = |annotations: Value, current: &str| {
+        let desired = |annotations: Value, current: &str| {
             let status = json!({"addresses": [{"type": "InternalIP", "address": current}, hostname]});
             let node = from_json(&json!({"metadata": {"annotations": annotations}, "status": status}));
             json!(addresses(&node, &instance()))
         };
         let updated = json!([{"type": "InternalIP", "address": "10.0.0.1"}, hostname]);
-        assert_eq!(wanted(json!({PROVIDED_NODE_IP: "10.0.0.1"}), "10.0.0.2"), updated);
-        assert_eq!(wanted(json!({PROVIDED_NODE_IP: "10.0.0.1"}), "10.0.0.1"), Value::Null);
-        assert_eq!(wanted(json!({PROVIDED_NODE_IP: "10.0.0.2"}), "10.0.0.2"), Value::Null);
-        assert_eq!(wanted(json!({}), "10.0.0.2"), Value::Null);
+        assert_eq!(desired(json!({PROVIDED_NODE_IP: "10.0.0.1"}), "10.0.0.2"), updated);
+        assert_eq!(desired(json!({PROVIDED_NODE_IP: "10.0.0.1"}), "10.0.0.1"), Value::Null);
+        assert_eq!(desired(json!({PROVIDED_NODE_IP: "10.0.0.2"}), "10.0.0.2"), Value::Null);
+        assert_eq!(desired(json!({}), "10.0.0.2"), Value::Null);
     }
 }

@@ -22,7 +22,7 @@ use crate::provider::{self, Route, Routes};
 /// The only key: all routes are compared at once.
 const KEY: &str = "routes";
 /// Upstream's `--route-reconciliation-period`.
-const PERIOD: Duration = Duration::from_secs(10);
+const RECONCILE_PERIOD: Duration = Duration::from_secs(10);
 
 pub(super) fn spawn(cluster: &Cluster, provider: Arc<dyn Routes>, cluster_cidr: Cidr) {
     let reconciler = RouteController {
@@ -57,11 +57,11 @@ impl Reconciler for RouteController {
         let existing = self.provider.list(self.cluster_cidr).await;
         let existing = existing.context("error listing routes").map_err(provider_error)?;
         let nodes = self.nodes.list();
-        let wanted: Vec<Option<Route>> = nodes.iter().map(|node| plan::route(node, self.cluster_cidr)).collect();
-        for route in existing.iter().filter(|route| !wanted.contains(&Some(**route))) {
+        let desired: Vec<Option<Route>> = nodes.iter().map(|node| plan::route(node, self.cluster_cidr)).collect();
+        for route in existing.iter().filter(|route| !desired.contains(&Some(**route))) {
             provider::call("cloud.DeleteRoute", self.provider.delete(*route)).await.map_err(provider_error)?;
         }
-        for (node, route) in nodes.iter().zip(wanted) {
+        for (node, route) in nodes.iter().zip(desired) {
             let has_route = match route {
                 Some(route) => existing.contains(&route) || self.create(node, route).await,
                 None => false,
@@ -71,12 +71,12 @@ impl Reconciler for RouteController {
                 self.api.patch_status(node.name(), &PatchParams::default(), &patch).await?;
             }
         }
-        Ok(Action::RequeueAfter(PERIOD))
+        Ok(Action::RequeueAfter(RECONCILE_PERIOD))
     }
 }
 
 impl RouteController {
-    /// Returns whether it succeeded. A failure is reported, and does not hold up the other Nodes.
+    /// Returns whether it succeeded. A failure is reported, and does not block the other Nodes.
     async fn create(&self, node: &Node, route: Route) -> bool {
         let started = Instant::now();
         let Err(error) = provider::call("cloud.CreateRoute", self.provider.create(route)).await else { return true };

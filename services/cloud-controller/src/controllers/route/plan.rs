@@ -1,4 +1,4 @@
-//! Decides which route a Node needs, and what its NetworkUnavailable condition says.
+//! Computes a Node's route and its NetworkUnavailable condition.
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;

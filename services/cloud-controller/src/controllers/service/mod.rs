@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{LoadBalancerIngress, Node, Service};
 use serde_json::json;
 use trireme_client::{
     Action, Api, Client, EventRecorder, EventType, Object as _, ObjectKey, PatchParams, ReconcileError, Reconciler,
-    Store, Wakes, WorkQueue,
+    Store, Triggers, WorkQueue,
 };
 
 use self::plan::{FINALIZER, NODES_KEY, ORPHANS_KEY};
@@ -17,7 +17,8 @@ use super::{Cluster, conditional_patch};
 use crate::objects::{NodeExt as _, ServiceExt as _};
 use crate::provider::{self, LoadBalancers, Rejected};
 
-/// As upstream. With one worker, a change of the nodes cannot overtake a Service that is being synced with the old ones.
+/// As upstream. With one worker, a change of the nodes cannot overtake a Service that is being synced with the old
+/// ones.
 const WORKERS: usize = 1;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A Service that waits for an address or a port is requeued when one is released. This keeps its Event from expiring.
@@ -111,7 +112,7 @@ impl ServiceController {
     async fn update_nodes(&self) -> Action {
         let nodes = self.eligible_nodes();
         let mut action = Action::Done;
-        for service in self.wanting_services().iter().filter(|service| !service.is_pending()) {
+        for service in self.load_balancer_services().iter().filter(|service| !service.is_pending()) {
             let service = service.as_ref();
             match provider::call("cloud.UpdateLoadBalancer", self.provider.update(service, &nodes)).await {
                 Ok(()) if nodes.is_empty() => self.report_no_nodes(service),
@@ -136,16 +137,16 @@ impl ServiceController {
     }
 
     async fn delete_orphans(&self) -> Action {
-        let services = self.wanting_services();
+        let services = self.load_balancer_services();
         match self.provider.retain(&services).await {
             Ok(false) => {}
             Ok(true) => {
                 for service in services.iter().filter(|service| plan::is_waiting(service)) {
-                    self.queue.add(service.key(), Wakes::default());
+                    self.queue.add(service.key(), Triggers::default());
                 }
             }
             Err(error) => {
-                metrics::counter!(provider::ERRORS).increment(1);
+                metrics::counter!(provider::ERRORS_METRIC).increment(1);
                 tracing::warn!(error = format!("{error:#}"), "failed to look for orphaned load balancers; retrying");
                 return Action::RequeueAfter(RETRY_INTERVAL);
             }
@@ -153,7 +154,7 @@ impl ServiceController {
         Action::RequeueAfter(ORPHANS_INTERVAL)
     }
 
-    fn wanting_services(&self) -> Vec<Arc<Service>> {
+    fn load_balancer_services(&self) -> Vec<Arc<Service>> {
         self.services.list().into_iter().filter(|service| service.wants_load_balancer()).collect()
     }
 

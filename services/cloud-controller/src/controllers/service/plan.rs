@@ -6,9 +6,10 @@ use trireme_client::{Change, Object as _, ObjectKey, Store};
 use crate::objects::{NodeExt as _, ServiceExt as _, label};
 
 pub(super) const FINALIZER: &str = "service.kubernetes.io/load-balancer-cleanup";
-/// The queue's key for updating the nodes of all load balancers. It has no namespace, so it is no Service's.
+/// The queue key for updating the nodes of all load balancers. It has no namespace, so it cannot collide with a
+/// Service's.
 pub(super) const NODES_KEY: &str = "nodes";
-/// The queue's key for deleting load balancers that have no Service.
+/// The queue key for deleting load balancers that have no Service.
 pub(super) const ORPHANS_KEY: &str = "orphans";
 
 const EXCLUDE_LABEL: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -25,14 +26,15 @@ fn is_managed(service: &Service) -> bool {
 /// Whether the Service lacks an address or a port that another may release.
 pub(super) fn is_waiting(service: &Service) -> bool {
     let requested = service.spec.as_ref().and_then(|spec| spec.load_balancer_ip.as_ref());
-    let lacks_requested = requested.is_some() && service.ingress().iter().all(|found| found.ip.as_ref() != requested);
+    let lacks_requested =
+        requested.is_some() && service.ingress().iter().all(|ingress| ingress.ip.as_ref() != requested);
     let lacks_port = service.port_statuses().any(|port| port.error.is_some());
     service.is_pending() || service.wants_load_balancer() && (lacks_requested || lacks_port)
 }
 
 /// The keys to sync after a change: the Service's own first, then those of Services that may use what it released.
 pub(super) fn keys_for_service(change: &Change<Service>, services: &Store<Service>) -> Vec<ObjectKey> {
-    let (own, may_release) = match change {
+    let (own_key, may_release) = match change {
         Change::Added(service) => (is_managed(service).then(|| service.key()), false),
         Change::Updated { old, new } => {
             let lost_ingress = !old.ingress().is_empty() && old.ingress() != new.ingress();
@@ -43,7 +45,7 @@ pub(super) fn keys_for_service(change: &Change<Service>, services: &Store<Servic
             (is_load_balancer.then(|| ObjectKey::cluster(ORPHANS_KEY)), is_load_balancer || has_finalizer(service))
         }
     };
-    let mut keys = Vec::from_iter(own);
+    let mut keys = Vec::from_iter(own_key);
     if may_release {
         keys.extend(services.list().iter().filter(|service| is_waiting(service)).map(|service| service.key()));
     }
@@ -103,7 +105,7 @@ mod tests {
         json!({"type": "LoadBalancer"})
     }
 
-    fn names(change: &Change<Service>) -> Vec<String> {
+    fn key_names(change: &Change<Service>) -> Vec<String> {
         let others = [
             service("pending", &[FINALIZER], load_balancer(), None),
             service("served", &[FINALIZER], load_balancer(), Some("10.0.0.9")),
@@ -112,12 +114,12 @@ mod tests {
     }
 
     fn updated(old: &Service, new: &Service) -> Vec<String> {
-        names(&Change::Updated { old: Arc::new(old.clone()), new: Arc::new(new.clone()) })
+        key_names(&Change::Updated { old: Arc::new(old.clone()), new: Arc::new(new.clone()) })
     }
 
     #[test]
     fn other_types_and_classes_are_ignored() {
-        let added = |spec| names(&Change::Added(Arc::new(service("a", &[], spec, None))));
+        let added = |spec| key_names(&Change::Added(Arc::new(service("a", &[], spec, None))));
         assert_eq!(added(load_balancer()), ["a"]);
         assert!(added(json!({"type": "NodePort"})).is_empty());
         assert!(added(json!({"type": "LoadBalancer", "loadBalancerClass": "example.com/lb"})).is_empty());
@@ -126,22 +128,22 @@ mod tests {
     #[test]
     fn the_controllers_own_writes_cause_no_sync_but_their_removal_does() {
         let created = service("a", &[], load_balancer(), None);
-        let guarded = service("a", &[FINALIZER], load_balancer(), None);
-        let served = service("a", &[FINALIZER], load_balancer(), Some("10.0.0.1"));
-        assert!(updated(&created, &guarded).is_empty());
-        assert!(updated(&guarded, &served).is_empty());
-        assert_eq!(updated(&served, &guarded)[0], "a");
-        assert_eq!(updated(&guarded, &created)[0], "a");
+        let with_finalizer = service("a", &[FINALIZER], load_balancer(), None);
+        let provisioned = service("a", &[FINALIZER], load_balancer(), Some("10.0.0.1"));
+        assert!(updated(&created, &with_finalizer).is_empty());
+        assert!(updated(&with_finalizer, &provisioned).is_empty());
+        assert_eq!(updated(&provisioned, &with_finalizer)[0], "a");
+        assert_eq!(updated(&with_finalizer, &created)[0], "a");
     }
 
     #[test]
     fn a_release_requeues_the_waiting_services_afterwards() {
-        let served = service("a", &[FINALIZER], load_balancer(), Some("10.0.0.1"));
+        let provisioned = service("a", &[FINALIZER], load_balancer(), Some("10.0.0.1"));
         let retyped = service("a", &[FINALIZER], json!({"type": "ClusterIP"}), None);
         let cleaned = service("a", &[], json!({"type": "ClusterIP"}), None);
-        assert_eq!(updated(&served, &retyped), ["a", "pending"]);
+        assert_eq!(updated(&provisioned, &retyped), ["a", "pending"]);
         assert_eq!(updated(&retyped, &cleaned), ["pending"]);
-        assert_eq!(names(&Change::Deleted(Arc::new(served))), [ORPHANS_KEY, "pending"]);
+        assert_eq!(key_names(&Change::Deleted(Arc::new(provisioned))), [ORPHANS_KEY, "pending"]);
     }
 
     #[test]

@@ -1,8 +1,8 @@
 //! The actor that allocates the pool's addresses.
 //!
-//! An address is taken if it is in a Service's status, in the database, or in this actor's memory. The status survives the
-//! loss of the database. The database covers the time between an allocation and its status, across restarts and leaders,
-//! and memory covers that time if the database is lost meanwhile.
+//! An address is taken if it is in a Service's status, in the database, or in this actor's memory. The status survives
+//! the loss of the database. The database covers the time between an allocation and its status, across restarts and
+//! leaders, and memory covers that time if the database is lost meanwhile.
 
 mod plan;
 mod sql;
@@ -27,7 +27,7 @@ pub(super) struct Allocator {
     pool: Pool,
     table: Table,
     services: Store<Service>,
-    granted: Allocations,
+    allocated: Allocations,
 }
 
 /// Returns the Service's address, and allocates one if needed.
@@ -63,7 +63,7 @@ impl Allocator {
             pool: Pool(pool),
             table: table.clone(),
             services: services.clone(),
-            granted: Allocations::new(),
+            allocated: Allocations::new(),
         };
         Ok(actor::spawn("allocator", create, Limits::default()))
     }
@@ -77,16 +77,16 @@ impl Handler<Allocate> for Allocator {
     type Result = AtomicResponse<Self, anyhow::Result<Allocation>>;
 
     fn handle(&mut self, Allocate(service): Allocate, _: &mut Self::Context) -> Self::Result {
-        let (pool, table, granted) = (self.pool, self.table.clone(), self.granted.clone());
+        let (pool, table, allocated) = (self.pool, self.table.clone(), self.allocated.clone());
         let (uid, services) = (service.uid().to_owned(), self.services.list());
         let allocate = async move {
             let current = pool.current(&service, &services);
-            // Without the database, so that existing load balancers come back after a restart during its outage.
+            // Skip the database, so that existing load balancers recover from a restart during a database outage.
             if let Some(address) = current.filter(|address| plan::satisfies(*address, &service)) {
                 return Ok(Allocation { address, unmet_request: None });
             }
             let stored = table.run(sql::load).await?;
-            match (pool.choose(&service, &services, &[&granted, &stored]), current) {
+            match (pool.choose(&service, &services, &[&allocated, &stored]), current) {
                 (Ok(address), _) => {
                     table.run(async |db| sql::insert(db, service.uid(), address).await).await?;
                     Ok(Allocation { address, unmet_request: None })
@@ -97,7 +97,7 @@ impl Handler<Allocate> for Allocator {
         };
         AtomicResponse::new(Box::pin(allocate.into_actor(self).map(|result: anyhow::Result<Allocation>, this, _| {
             result.inspect(|allocation| {
-                this.granted.insert(uid, allocation.address);
+                this.allocated.insert(uid, allocation.address);
             })
         })))
     }
@@ -107,7 +107,7 @@ impl Handler<Release> for Allocator {
     type Result = AtomicResponse<Self, anyhow::Result<()>>;
 
     fn handle(&mut self, Release { uid }: Release, _: &mut Self::Context) -> Self::Result {
-        self.granted.remove(&uid);
+        self.allocated.remove(&uid);
         let table = self.table.clone();
         let release = async move { table.run(async |db| sql::delete(db, &uid).await).await };
         AtomicResponse::new(Box::pin(release.into_actor(self)))
@@ -118,16 +118,16 @@ impl Handler<Retain> for Allocator {
     type Result = AtomicResponse<Self, anyhow::Result<bool>>;
 
     fn handle(&mut self, Retain { uids }: Retain, _: &mut Self::Context) -> Self::Result {
-        self.granted.retain(|uid, _| uids.contains(uid));
+        self.allocated.retain(|uid, _| uids.contains(uid));
         let services = self.services.list();
         for service in services.iter().filter(|service| service.wants_load_balancer()) {
             if let Some(address) = self.pool.current(service, &services).filter(|_| uids.contains(service.uid())) {
-                self.granted.entry(service.uid().to_owned()).or_insert(address);
+                self.allocated.entry(service.uid().to_owned()).or_insert(address);
             }
         }
-        let (table, granted) = (self.table.clone(), self.granted.clone());
+        let (table, allocated) = (self.table.clone(), self.allocated.clone());
         let repair = async move |db: &sqlx::AnyPool| {
-            let repair = plan::repair(&sql::load(db).await?, &granted, &uids);
+            let repair = plan::repair(&sql::load(db).await?, &allocated, &uids);
             for uid in &repair.delete {
                 sql::delete(db, uid).await?;
             }

@@ -17,13 +17,13 @@ pub(super) type Allocations = BTreeMap<String, Ipv4Addr>;
 #[derive(Clone, Copy)]
 pub(super) struct Pool(pub(super) Cidr);
 
-fn requested(service: &Service) -> Option<&str> {
+fn requested_ip(service: &Service) -> Option<&str> {
     service.spec.as_ref()?.load_balancer_ip.as_deref().filter(|text| !text.is_empty())
 }
 
 /// Whether the Service's `loadBalancerIP` allows this address.
 pub(super) fn satisfies(address: Ipv4Addr, service: &Service) -> bool {
-    requested(service).is_none_or(|text| text.parse() == Ok(address))
+    requested_ip(service).is_none_or(|text| text.parse() == Ok(address))
 }
 
 impl Pool {
@@ -33,13 +33,14 @@ impl Pool {
         Ipv4Addr::from(u32::from(self.0.first()) + reserved)..=Ipv4Addr::from(u32::from(self.0.last()) - reserved)
     }
 
-    /// The address in the Service's status, if it may keep it. Of two Services that were restored with the same address,
-    /// the older one does.
+    /// The address in the Service's status, if it may keep it. Of two Services that were restored with the same
+    /// address, the older one does.
     pub(super) fn current(self, service: &Service, services: &[Arc<Service>]) -> Option<Ipv4Addr> {
         let address = service.ingress_addresses().find(|address| self.range().contains(address))?;
-        let age = |of: &Service| (of.metadata.creation_timestamp.clone(), of.uid().to_owned());
+        let creation_order = |svc: &Service| (svc.metadata.creation_timestamp.clone(), svc.uid().to_owned());
         let mut sharing = services.iter().filter(|other| other.ingress_addresses().any(|other| other == address));
-        (!sharing.any(|other| other.wants_load_balancer() && age(other) < age(service))).then_some(address)
+        (!sharing.any(|other| other.wants_load_balancer() && creation_order(other) < creation_order(service)))
+            .then_some(address)
     }
 
     /// The requested address, else the one that the Service was allocated before, else the lowest free one.
@@ -54,11 +55,12 @@ impl Pool {
             .iter()
             .flat_map(|allocations| allocations.iter())
             .map(|(uid, address)| (*address, uid.as_str()));
-        let shown = services.iter().flat_map(|other| other.ingress_addresses().map(|address| (address, other.uid())));
-        holders.extend(allocated.chain(shown).filter(|(_, uid)| *uid != service.uid()));
+        let in_status =
+            services.iter().flat_map(|other| other.ingress_addresses().map(|address| (address, other.uid())));
+        holders.extend(allocated.chain(in_status).filter(|(_, uid)| *uid != service.uid()));
 
         let pool = self.0;
-        let Some(text) = requested(service) else {
+        let Some(text) = requested_ip(service) else {
             let previous = allocations.iter().filter_map(|allocations| allocations.get(service.uid()).copied());
             let mut candidates = previous.filter(|address| self.range().contains(address)).chain(self.range());
             let free = candidates.find(|address| !holders.contains_key(address));
@@ -81,15 +83,16 @@ pub(super) struct Repair {
     pub(super) insert: Allocations,
 }
 
-/// Makes the stored rows agree with what was granted. The row of a live Service that this process does not know yet stays.
-pub(super) fn repair(stored: &Allocations, granted: &Allocations, live: &BTreeSet<String>) -> Repair {
-    let in_use: BTreeSet<&Ipv4Addr> = granted.values().collect();
-    let is_valid = |uid: &String, address| match granted.get(uid) {
-        Some(granted) => granted == address,
+/// Computes the changes that make the stored rows match `allocated`. The row of a live Service that this process has
+/// not seen yet is preserved.
+pub(super) fn repair(stored: &Allocations, allocated: &Allocations, live: &BTreeSet<String>) -> Repair {
+    let in_use: BTreeSet<&Ipv4Addr> = allocated.values().collect();
+    let is_valid = |uid: &String, address| match allocated.get(uid) {
+        Some(allocated) => allocated == address,
         None => live.contains(uid) && !in_use.contains(address),
     };
     let invalid = stored.iter().filter(|(uid, address)| !is_valid(uid, *address));
-    let missing = granted.iter().filter(|(uid, address)| stored.get(*uid) != Some(address));
+    let missing = allocated.iter().filter(|(uid, address)| stored.get(*uid) != Some(address));
     Repair {
         delete: invalid.map(|(uid, _)| uid.clone()).collect(),
         insert: missing.map(|(uid, address)| (uid.clone(), *address)).collect(),
@@ -111,11 +114,11 @@ mod tests {
         Ipv4Addr::new(10, 0, 0, last)
     }
 
-    fn service(name: &str, requested: &str, shown: Option<u8>) -> Arc<Service> {
-        let ingress = Vec::from_iter(shown.map(|last| json!({"ip": address(last)})));
+    fn service(name: &str, requested_ip: &str, in_status: Option<u8>) -> Arc<Service> {
+        let ingress = Vec::from_iter(in_status.map(|last| json!({"ip": address(last)})));
         Arc::new(from_json(&json!({
             "metadata": {"namespace": "default", "name": name, "uid": name},
-            "spec": {"type": "LoadBalancer", "loadBalancerIP": requested},
+            "spec": {"type": "LoadBalancer", "loadBalancerIP": requested_ip},
             "status": {"loadBalancer": {"ingress": ingress}},
         })))
     }
@@ -124,10 +127,10 @@ mod tests {
         rows.iter().map(|(uid, last)| ((*uid).to_owned(), address(*last))).collect()
     }
 
-    fn choose(requested: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<Ipv4Addr, String> {
+    fn choose(requested_ip: &str, others: &[Arc<Service>], rows: &[(&str, u8)]) -> Result<Ipv4Addr, String> {
         pool()
-            .choose(&service("new", requested, None), others, &[&allocations(rows)])
-            .map_err(|Rejected(problem)| problem)
+            .choose(&service("new", requested_ip, None), others, &[&allocations(rows)])
+            .map_err(|Rejected(message)| message)
     }
 
     #[test]
@@ -144,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_in_a_status_is_taken_whatever_the_database_holds() {
+    fn an_address_in_a_status_is_never_reallocated() {
         let others = [service("old", "", Some(1))];
         assert_eq!(choose("", &others, &[]), Ok(address(2)));
         assert_eq!(choose("", &others, &[("new", 1)]), Ok(address(2)));
@@ -165,18 +168,18 @@ mod tests {
     #[test]
     fn only_one_of_two_services_keeps_a_shared_address() {
         let services = [service("a", "", Some(1)), service("b", "", Some(1)), service("c", "", Some(77))];
-        let kept = services.each_ref().map(|service| pool().current(service, &services));
-        assert_eq!(kept, [Some(address(1)), None, None]);
+        let current = services.each_ref().map(|service| pool().current(service, &services));
+        assert_eq!(current, [Some(address(1)), None, None]);
     }
 
     #[test]
     fn a_stale_database_is_repaired() {
         let stored = allocations(&[("same", 1), ("deleted", 2), ("moved", 3), ("displaced", 4), ("in-flight", 5)]);
-        let granted = allocations(&[("same", 1), ("moved", 4), ("lost", 6)]);
+        let allocated = allocations(&[("same", 1), ("moved", 4), ("lost", 6)]);
         let live = ["same", "moved", "displaced", "in-flight", "lost"].map(str::to_owned).into();
         let delete = ["deleted", "displaced", "moved"].map(str::to_owned).into();
         assert_eq!(
-            repair(&stored, &granted, &live),
+            repair(&stored, &allocated, &live),
             Repair { delete, insert: allocations(&[("moved", 4), ("lost", 6)]) }
         );
     }

@@ -1,4 +1,4 @@
-//! The actor that follows the inventory directory and records the instances in the database.
+//! The actor that polls the inventory directory and records the instances in the database.
 //!
 //! Lookups never wait for the database, so Nodes join during its outage. The table remembers the instances that were
 //! removed from the directory while this process was not running.
@@ -61,13 +61,13 @@ impl Inventory {
         entries.map(drop)
     }
 
-    /// Writes the instances to the database, learns those that only the database knows, and schedules the next round.
+    /// Writes the instances to the database, loads those that exist only there, and schedules the next round.
     fn store(&mut self, context: &mut actix::Context<Self>) {
         let (table, zone, states) = (self.table.clone(), self.zone.clone(), self.presence.states(Instant::now()));
         let store = async move { table.run(async |db| sql::store(db, &states, &zone).await).await };
         context.spawn(store.into_actor(self).map(|result, this, context| {
             match result {
-                Ok(names) => names.iter().for_each(|name| this.presence.expect(name, Instant::now())),
+                Ok(names) => names.iter().for_each(|name| this.presence.track(name, Instant::now())),
                 Err(error) => tracing::warn!(error = format!("{error:#}"), "failed to store the instances; retrying"),
             }
             context.run_later(STORE_INTERVAL, Self::store);
@@ -92,7 +92,7 @@ impl Handler<Lookup> for Inventory {
     fn handle(&mut self, Lookup { name, has_provider_id }: Lookup, _: &mut Self::Context) -> Self::Result {
         self.scan()?;
         if has_provider_id {
-            self.presence.expect(&name, Instant::now());
+            self.presence.track(&name, Instant::now());
         }
         Ok(match self.presence.state(&name, Instant::now()) {
             Some(State::Running(entry)) => Instance::Running(InstanceMetadata {

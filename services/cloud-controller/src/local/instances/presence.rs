@@ -1,4 +1,4 @@
-//! Tells a removed instance from one that is restarting, by how long it has been missing from the inventory.
+//! Distinguishes a removed instance from a restarting one by how long it has been missing from the inventory.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +12,8 @@ pub(super) enum State {
     Removed,
 }
 
-/// The time is never stored: it counts only while this process watches, so stopping the whole cluster removes nothing.
+/// Tracks which instances are missing, and since when. The time is not persisted: it counts only while this process
+/// runs, so stopping the whole cluster removes nothing.
 pub(super) struct Presence {
     removal_delay: Duration,
     running: BTreeMap<String, Entry>,
@@ -35,8 +36,8 @@ impl Presence {
         self.missing_since.retain(|name, _| !self.running.contains_key(name));
     }
 
-    /// Notes that an instance has existed.
-    pub(super) fn expect(&mut self, name: &str, now: Instant) {
+    /// Starts tracking an instance that is known to have existed.
+    pub(super) fn track(&mut self, name: &str, now: Instant) {
         if !self.running.contains_key(name) {
             self.missing_since.entry(name.to_owned()).or_insert(now);
         }
@@ -95,11 +96,11 @@ mod tests {
     }
 
     #[test]
-    fn an_instance_that_went_missing_unobserved_gets_the_whole_delay() {
+    fn an_instance_that_went_missing_unobserved_gets_the_full_delay() {
         let (mut presence, start) = (Presence::new(Duration::from_secs(30)), Instant::now());
         presence.observe([("a".to_owned(), ENTRY)].into(), start);
-        presence.expect("b", start + Duration::from_secs(100));
-        presence.expect("b", start + Duration::from_secs(120));
+        presence.track("b", start + Duration::from_secs(100));
+        presence.track("b", start + Duration::from_secs(120));
         assert_eq!(presence.state("b", start + Duration::from_secs(129)), Some(State::Stopped));
         assert_eq!(presence.state("b", start + Duration::from_secs(130)), Some(State::Removed));
     }

@@ -1,4 +1,4 @@
-//! The `ip` commands that program load balancers. Each can be repeated.
+//! The `ip` commands that program load balancers. Each is idempotent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -13,17 +13,17 @@ const ARP_TABLE: u8 = 118;
 /// The next hops of each address.
 pub(super) type Routes = BTreeMap<Ipv4Addr, BTreeSet<Ipv4Addr>>;
 
-/// The commands that turn `current` into `wanted`. With an interface, each routed address also gets a proxy ARP entry.
-pub(super) fn update(current: &Routes, wanted: &Routes, interface: Option<&str>) -> Vec<String> {
+/// The commands that turn `current` into `desired`. With an interface, each routed address also gets a proxy ARP entry.
+pub(super) fn update(current: &Routes, desired: &Routes, interface: Option<&str>) -> Vec<String> {
     let mut commands = Vec::new();
-    for address in current.keys().filter(|address| !wanted.contains_key(address)) {
+    for address in current.keys().filter(|address| !desired.contains_key(address)) {
         commands.push(format!("route flush exact {address}/32 proto {PROTOCOL}"));
         if let Some(interface) = interface {
             // Deleting an entry that does not exist would fail.
             commands.extend(["replace", "delete"].map(|verb| format!("neigh {verb} proxy {address} dev {interface}")));
         }
     }
-    for (address, nodes) in wanted.iter().filter(|(address, nodes)| current.get(address) != Some(nodes)) {
+    for (address, nodes) in desired.iter().filter(|(address, nodes)| current.get(address) != Some(nodes)) {
         let next_hops: Vec<String> = nodes.iter().map(|node| format!("nexthop via {node}")).collect();
         commands.push(format!("route replace {address}/32 proto {PROTOCOL} {}", next_hops.join(" ")));
         commands.extend(interface.map(|interface| format!("neigh replace proxy {address} dev {interface}")));
@@ -66,19 +66,19 @@ mod tests {
     #[test]
     fn only_differences_are_written() {
         let current = routes(&[(1, &[1]), (2, &[1]), (3, &[1])]);
-        let wanted = routes(&[(1, &[1]), (2, &[1, 2])]);
+        let desired = routes(&[(1, &[1]), (2, &[1, 2])]);
         let expected = [
             "route flush exact 10.0.1.3/32 proto 118",
             "route replace 10.0.1.2/32 proto 118 nexthop via 10.0.0.1 nexthop via 10.0.0.2",
         ];
-        assert_eq!(update(&current, &wanted, None), expected);
-        assert!(update(&wanted, &wanted, Some("eth0")).is_empty());
+        assert_eq!(update(&current, &desired, None), expected);
+        assert!(update(&desired, &desired, Some("eth0")).is_empty());
     }
 
     #[test]
     fn an_address_is_announced_only_while_it_has_a_route() {
-        let (none, one) = (routes(&[]), routes(&[(1, &[1])]));
-        assert_eq!(update(&none, &one, Some("eth0")).last().unwrap(), "neigh replace proxy 10.0.1.1 dev eth0");
-        assert_eq!(update(&one, &none, Some("eth0")).last().unwrap(), "neigh delete proxy 10.0.1.1 dev eth0");
+        let (empty, single) = (routes(&[]), routes(&[(1, &[1])]));
+        assert_eq!(update(&empty, &single, Some("eth0")).last().unwrap(), "neigh replace proxy 10.0.1.1 dev eth0");
+        assert_eq!(update(&single, &empty, Some("eth0")).last().unwrap(), "neigh delete proxy 10.0.1.1 dev eth0");
     }
 }

@@ -31,7 +31,7 @@ impl Health {
         }
     }
 
-    pub(super) fn knows(&self, backend: &Backend) -> bool {
+    pub(super) fn contains(&self, backend: &Backend) -> bool {
         self.0.contains_key(backend)
     }
 

@@ -31,7 +31,7 @@ pub(super) struct Router {
     /// By the UID of their Service.
     load_balancers: BTreeMap<String, (Ipv4Addr, Vec<Backend>)>,
     health: Health,
-    /// What the kernel holds. An address without next hops may have any route.
+    /// The routes in the kernel. An address without next hops may have any route.
     applied: Routes,
 }
 
@@ -86,25 +86,25 @@ impl Router {
         self.load_balancers.values().flat_map(|(_, backends)| backends).copied().collect()
     }
 
-    /// Brings the kernel in line with the load balancers and their nodes' health.
+    /// Syncs the kernel's routes with the load balancers and their nodes' health.
     fn apply(&mut self) -> ResponseActFuture<Self, anyhow::Result<()>> {
-        let wanted = self.load_balancers.values().map(|(address, backends)| (*address, self.health.select(backends)));
-        let wanted: Routes = wanted.filter(|(_, next_hops)| !next_hops.is_empty()).collect();
-        let commands = commands::update(&self.applied, &wanted, self.interface.as_deref());
+        let desired = self.load_balancers.values().map(|(address, backends)| (*address, self.health.select(backends)));
+        let desired: Routes = desired.filter(|(_, next_hops)| !next_hops.is_empty()).collect();
+        let commands = commands::update(&self.applied, &desired, self.interface.as_deref());
         let run = async move { iproute::batch(&commands).await };
         Box::pin(run.into_actor(self).map(|result, this, _| {
             if result.is_ok() {
-                for (address, nodes) in wanted.iter().filter(|(address, nodes)| this.differs(address, nodes)) {
+                for (address, nodes) in desired.iter().filter(|(address, nodes)| this.has_changed(address, nodes)) {
                     tracing::info!(%address, ?nodes, "routing load balancer");
                 }
-                this.applied = wanted;
+                this.applied = desired;
             }
             result.context("failed to update routes")
         }))
     }
 
-    /// Whether the next hops are news, rather than a periodic rewrite.
-    fn differs(&self, address: &Ipv4Addr, nodes: &BTreeSet<Ipv4Addr>) -> bool {
+    /// Whether the next hops have changed, as opposed to being rewritten periodically.
+    fn has_changed(&self, address: &Ipv4Addr, nodes: &BTreeSet<Ipv4Addr>) -> bool {
         self.applied.get(address).is_none_or(|applied| !applied.is_empty() && applied != nodes)
     }
 
@@ -116,7 +116,7 @@ impl Router {
             this.health.retain(&this.backends());
             context.wait(this.apply().map(|result, _, context| {
                 if let Err(error) = result {
-                    tracing::warn!(error = format!("{error:#}"), "failed to follow the nodes' health; retrying");
+                    tracing::warn!(error = format!("{error:#}"), "failed to apply health check results; retrying");
                 }
                 context.run_later(CHECK_INTERVAL, Self::check);
             }));
@@ -148,7 +148,7 @@ impl Handler<Change> for Router {
             }
         }
         // New backends are checked first, so that a restart does not move established connections to other nodes.
-        let unchecked = self.backends().into_iter().filter(|backend| !self.health.knows(backend)).collect();
+        let unchecked = self.backends().into_iter().filter(|backend| !self.health.contains(backend)).collect();
         AtomicResponse::new(Box::pin(health::check_all(unchecked).into_actor(self).then(|results, this, _| {
             this.health.record(results);
             this.apply()
@@ -172,8 +172,8 @@ impl Handler<Retain> for Router {
             };
             let found = routes.iter().map(|route| route.destination.first());
             let rewritable = found.filter(|address| !addresses.contains(address));
-            let suspect: Vec<Ipv4Addr> = this.applied.keys().copied().chain(rewritable).collect();
-            this.applied = suspect.into_iter().map(|address| (address, BTreeSet::new())).collect();
+            let unverified: Vec<Ipv4Addr> = this.applied.keys().copied().chain(rewritable).collect();
+            this.applied = unverified.into_iter().map(|address| (address, BTreeSet::new())).collect();
             this.apply()
         })))
     }

@@ -4,13 +4,13 @@ use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_secs(10);
-/// The longest delay (upstream's `maxContainerBackOff`).
-pub const LONGEST: Duration = Duration::from_secs(300);
+const INITIAL_DELAY: Duration = Duration::from_secs(10);
+/// The maximum delay (upstream's `maxContainerBackOff`).
+pub const MAX_DELAY: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
-    pause: Duration,
+    delay: Duration,
     since: Timestamp,
 }
 
@@ -18,14 +18,14 @@ struct Entry {
 #[derive(Debug, Clone, Default)]
 pub struct Backoffs {
     entries: HashMap<String, Entry>,
-    /// A lower cap than [`LONGEST`].
+    /// A lower cap than [`MAX_DELAY`].
     cap: Option<Duration>,
 }
 
 /// A backoff that has not expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct NotYet {
-    /// The whole delay.
+pub struct ActiveBackoff {
+    /// The total delay.
     pub pause: Duration,
     /// The remaining time.
     pub left: Duration,
@@ -33,22 +33,22 @@ pub struct NotYet {
 
 impl Backoffs {
     /// Backoffs that never exceed `cap`.
-    pub(crate) fn up_to(cap: Duration) -> Self {
+    pub(crate) fn with_cap(cap: Duration) -> Self {
         Self { cap: Some(cap), ..Self::default() }
     }
 
     /// Fails while the backoff that began at `from` lasts.
-    pub fn check(&self, key: &str, from: Timestamp, now: Timestamp) -> Result<(), NotYet> {
+    pub fn check(&self, key: &str, from: Timestamp, now: Timestamp) -> Result<(), ActiveBackoff> {
         let Some(entry) = self.entries.get(key).filter(|entry| !entry.is_stale(from)) else { return Ok(()) };
-        let passed = Duration::try_from(now.duration_since(from)).unwrap_or_default();
-        match entry.pause.checked_sub(passed).filter(|left| !left.is_zero()) {
-            Some(left) => Err(NotYet { pause: entry.pause, left }),
+        let elapsed = Duration::try_from(now.duration_since(from)).unwrap_or_default();
+        match entry.delay.checked_sub(elapsed).filter(|remaining| !remaining.is_zero()) {
+            Some(remaining) => Err(ActiveBackoff { pause: entry.delay, left: remaining }),
             None => Ok(()),
         }
     }
 
     /// Like [`Backoffs::check`], counting from the last failure.
-    pub fn check_since_failure(&self, key: &str, now: Timestamp) -> Result<(), NotYet> {
+    pub fn check_since_failure(&self, key: &str, now: Timestamp) -> Result<(), ActiveBackoff> {
         match self.entries.get(key) {
             Some(entry) => self.check(key, entry.since, now),
             None => Ok(()),
@@ -58,8 +58,8 @@ impl Backoffs {
     /// Records a failure, which doubles the delay.
     pub fn next(&mut self, key: &str, now: Timestamp) {
         let entry = self.entries.get(key).filter(|entry| !entry.is_stale(now));
-        let pause = entry.map_or(FIRST, |entry| entry.pause * 2).min(self.cap.unwrap_or(LONGEST));
-        self.entries.insert(key.to_owned(), Entry { pause, since: now });
+        let delay = entry.map_or(INITIAL_DELAY, |entry| entry.delay * 2).min(self.cap.unwrap_or(MAX_DELAY));
+        self.entries.insert(key.to_owned(), Entry { delay, since: now });
     }
 
     /// Forgets the failures of a key.
@@ -71,11 +71,11 @@ impl Backoffs {
 impl Entry {
     /// Whether the last failure is so old that the delay starts over.
     fn is_stale(&self, at: Timestamp) -> bool {
-        at.duration_since(self.since) > SignedDuration::try_from(LONGEST * 2).unwrap_or(SignedDuration::MAX)
+        at.duration_since(self.since) > SignedDuration::try_from(MAX_DELAY * 2).unwrap_or(SignedDuration::MAX)
     }
 }
 
-/// As Go writes durations: `10s`, `1m20s`, `5m0s`, `120ms`, `1.5s`.
+/// Formats a duration like Go: `10s`, `1m20s`, `5m0s`, `120ms`, `1.5s`.
 pub fn go_duration(duration: Duration) -> String {
     let trim = |number: f64| {
         let text = format!("{number:.9}");
@@ -100,6 +100,16 @@ pub fn go_duration(duration: Duration) -> String {
     }
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `MAX_DELAY`")]
+pub const LONGEST: Duration = MAX_DELAY;
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `ActiveBackoff`")]
+pub type NotYet = ActiveBackoff;
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -111,22 +121,22 @@ mod tests {
     #[test]
     fn delays_double_and_reset() {
         let mut backoffs = Backoffs::default();
-        assert!(backoffs.check("a", at(0), at(0)).is_ok(), "the first restart is at once");
+        assert!(backoffs.check("a", at(0), at(0)).is_ok(), "the first restart is immediate");
         backoffs.next("a", at(0));
-        let not_yet = backoffs.check("a", at(5), at(7)).unwrap_err();
-        assert_eq!((not_yet.pause.as_secs(), not_yet.left.as_secs()), (10, 8));
+        let active = backoffs.check("a", at(5), at(7)).unwrap_err();
+        assert_eq!((active.pause.as_secs(), active.left.as_secs()), (10, 8));
         assert!(backoffs.check("a", at(5), at(15)).is_ok());
         for _ in 0..9 {
             backoffs.next("a", at(20));
         }
-        assert_eq!(backoffs.check("a", at(20), at(20)).unwrap_err().pause, LONGEST);
-        assert!(backoffs.check("a", at(700), at(700)).is_ok(), "it ran well for ten minutes");
+        assert_eq!(backoffs.check("a", at(20), at(20)).unwrap_err().pause, MAX_DELAY);
+        assert!(backoffs.check("a", at(700), at(700)).is_ok(), "the backoff resets after ten minutes without failure");
         backoffs.next("a", at(700));
-        assert_eq!(backoffs.check("a", at(700), at(700)).unwrap_err().pause, FIRST);
+        assert_eq!(backoffs.check("a", at(700), at(700)).unwrap_err().pause, INITIAL_DELAY);
     }
 
     #[test]
-    fn durations_as_go_writes_them() {
+    fn formats_durations_like_go() {
         for (millis, text) in [
             (10_000, "10s"),
             (80_000, "1m20s"),

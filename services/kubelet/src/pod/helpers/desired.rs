@@ -30,7 +30,7 @@ pub struct Desired {
 pub struct Eviction {
     /// The message of the Pod's status and event.
     pub message: String,
-    /// The longest time that its containers get to stop.
+    /// The maximum grace period for its containers.
     pub grace_seconds: i64,
     /// The node's state is the cause, not the Pod's own limits, so the Pod gets the `DisruptionTarget` condition.
     pub is_disruption: bool,
@@ -42,7 +42,7 @@ impl Eviction {
 }
 
 impl Desired {
-    /// An admitted Pod that is to run.
+    /// An admitted Pod that should run.
     pub(crate) fn new(pod: Arc<Pod>, cause: Cause) -> Self {
         Self { pod, cause, gone: false, rejected: None, mirror: None, resize_pending: None, evicted: None }
     }
@@ -59,7 +59,7 @@ impl Desired {
     }
 
     /// The grace period of its containers, in seconds.
-    pub(in crate::pod) fn grace(&self) -> i64 {
+    pub(in crate::pod) fn grace_seconds(&self) -> i64 {
         let limit = self.evicted.as_ref().map_or(i64::MAX, |eviction| eviction.grace_seconds);
         view::grace_seconds(&self.pod).min(limit).max(1)
     }

@@ -1,4 +1,4 @@
-//! `$(NAME)` in commands, arguments and values of variables.
+//! Expands `$(NAME)` references in commands, arguments and environment variable values.
 
 /// Expands the names that `lookup` resolves and leaves the others. `$$(NAME)` is a literal `$(NAME)`.
 pub fn expand(input: &str, lookup: impl Fn(&str) -> Option<String>) -> String {
@@ -39,7 +39,7 @@ mod tests {
     use super::expand;
 
     #[test]
-    fn cases() {
+    fn expands_references() {
         let lookup = |name: &str| match name {
             "A" => Some("1".to_owned()),
             "B" => Some("$(A)".to_owned()),

@@ -43,22 +43,22 @@ pub(crate) fn is_critical(pod: &Pod) -> bool {
 }
 
 fn compute(pod: &Pod) -> Class {
-    let own = spec(pod).resources.as_ref();
-    let all: Vec<Option<&ResourceRequirements>> = match own {
-        Some(own) => vec![Some(own)],
+    let pod_level = spec(pod).resources.as_ref();
+    let requirements: Vec<Option<&ResourceRequirements>> = match pod_level {
+        Some(pod_level) => vec![Some(pod_level)],
         None => spec(pod).containers.iter().chain(view::init_containers(pod)).map(|c| c.resources.as_ref()).collect(),
     };
-    let (mut any, mut guaranteed) = (false, !all.is_empty());
-    for resources in all {
+    let (mut has_resources, mut guaranteed) = (false, !requirements.is_empty());
+    for resources in requirements {
         for name in ["cpu", "memory"] {
             let read = |map| resources::milli(map, name).filter(|value| *value > 0);
             let limit = read(resources.and_then(|r| r.limits.as_ref()));
             let request = read(resources.and_then(|r| r.requests.as_ref())).or(limit);
-            any |= limit.is_some() || request.is_some();
+            has_resources |= limit.is_some() || request.is_some();
             guaranteed &= limit.is_some() && limit == request;
         }
     }
-    match (any, guaranteed) {
+    match (has_resources, guaranteed) {
         (false, _) => Class::BestEffort,
         (true, true) => Class::Guaranteed,
         (true, false) => Class::Burstable,

@@ -1,9 +1,9 @@
-//! Requests and limits, in the numbers that cgroups take.
+//! Converts requests and limits to cgroup values.
 
 use super::qos::{self, Class};
 use super::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity as QuantityText;
 use std::collections::BTreeMap;
 use trireme_machinery::quantity::Quantity;
 use trireme_proto::runtime::v1 as pb;
@@ -14,19 +14,19 @@ const MIN_SHARES: i64 = 2;
 const MAX_SHARES: i64 = 262_144;
 const MIN_QUOTA: i64 = 1_000;
 
-type Resources = BTreeMap<String, Text>;
+type Resources = BTreeMap<String, QuantityText>;
 
 fn quantity(map: Option<&Resources>, name: &str) -> Option<Quantity> {
     Quantity::parse(&map?.get(name)?.0).ok()
 }
 
-/// A resource in thousandths, if it is named.
+/// A resource in thousandths, if it is set.
 pub fn milli(map: Option<&Resources>, name: &str) -> Option<i64> {
     quantity(map, name).map(|quantity| quantity.milli_value())
 }
 
-/// A resource in whole units, rounded up, if it is named.
-pub fn whole(map: Option<&Resources>, name: &str) -> Option<i64> {
+/// A resource in whole units, rounded up, if it is set.
+pub fn whole_units(map: Option<&Resources>, name: &str) -> Option<i64> {
     quantity(map, name).map(|quantity| quantity.value())
 }
 
@@ -39,10 +39,10 @@ pub fn request_milli_cpu(resources: Option<&ResourceRequirements>) -> Option<i64
 /// As [`request_milli_cpu`], for memory in bytes.
 pub fn request_memory(resources: Option<&ResourceRequirements>) -> Option<i64> {
     let resources = resources?;
-    whole(resources.requests.as_ref(), "memory").or_else(|| whole(resources.limits.as_ref(), "memory"))
+    whole_units(resources.requests.as_ref(), "memory").or_else(|| whole_units(resources.limits.as_ref(), "memory"))
 }
 
-/// CPU shares of a request: 1024 to the core.
+/// CPU shares of a request: 1024 per core.
 pub fn shares(milli_cpu: i64) -> i64 {
     (milli_cpu * 1024 / 1000).clamp(MIN_SHARES, MAX_SHARES)
 }
@@ -52,13 +52,14 @@ pub fn quota(milli_cpu: i64) -> Option<i64> {
     (milli_cpu > 0).then(|| (milli_cpu * CPU_PERIOD / 1000).max(MIN_QUOTA))
 }
 
-/// The cgroup of one container.
+/// The cgroup settings of one container.
 pub fn container_limits(pod: &Pod, container: &Container, node_memory: i64) -> pb::LinuxContainerResources {
     let resources = container.resources.as_ref();
     let pod_limits = spec(pod).resources.as_ref().and_then(|resources| resources.limits.as_ref());
     let limits = resources.and_then(|resources| resources.limits.as_ref());
     let cpu_limit = milli(limits, "cpu").filter(|cpu| *cpu > 0).or_else(|| milli(pod_limits, "cpu"));
-    let memory_limit = whole(limits, "memory").filter(|bytes| *bytes > 0).or_else(|| whole(pod_limits, "memory"));
+    let memory_limit =
+        whole_units(limits, "memory").filter(|bytes| *bytes > 0).or_else(|| whole_units(pod_limits, "memory"));
     let request = resources.and_then(|resources| milli(resources.requests.as_ref(), "cpu")).or(cpu_limit);
     pb::LinuxContainerResources {
         cpu_shares: request.map_or(MIN_SHARES, shares),
@@ -81,14 +82,14 @@ fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 {
         Class::Guaranteed => GUARANTEED,
         Class::BestEffort => BEST_EFFORT,
         Class::Burstable => {
-            let own = request_memory(container.resources.as_ref()).unwrap_or_default();
+            let container_request = request_memory(container.resources.as_ref()).unwrap_or_default();
             let smallest = spec(pod)
                 .containers
                 .iter()
                 .map(|container| request_memory(container.resources.as_ref()).unwrap_or_default())
                 .min()
                 .unwrap_or_default();
-            let request = if view::is_sidecar(container) { own.max(smallest) } else { own };
+            let request = if view::is_sidecar(container) { container_request.max(smallest) } else { container_request };
             let per_mille = (request + pod_level_share(pod)).saturating_mul(1000) / node_memory.max(1);
             (1000 - per_mille).clamp(1000 + GUARANTEED, BEST_EFFORT - 1)
         }
@@ -98,10 +99,10 @@ fn oom_score_adj(pod: &Pod, container: &Container, node_memory: i64) -> i64 {
 /// Each container's share of the memory that a Pod requests beyond its containers' own requests.
 fn pod_level_share(pod: &Pod) -> i64 {
     let requests = spec(pod).resources.as_ref().and_then(|resources| resources.requests.as_ref());
-    let Some(total) = whole(requests, "memory") else { return 0 };
-    let (of_containers, _) = effective(pod, |container| request_memory(container.resources.as_ref()));
+    let Some(total) = whole_units(requests, "memory") else { return 0 };
+    let (container_total, _) = effective_total(pod, |container| request_memory(container.resources.as_ref()));
     let count = spec(pod).containers.len() + view::init_containers(pod).len();
-    (total - of_containers) / i64::try_from(count).unwrap_or(i64::MAX).max(1)
+    (total - container_total) / i64::try_from(count).unwrap_or(i64::MAX).max(1)
 }
 
 /// The limits of a Pod's own cgroup.
@@ -109,30 +110,31 @@ fn pod_level_share(pod: &Pod) -> i64 {
 pub struct PodLimits {
     /// CPU shares.
     pub shares: i64,
-    /// CPU quota in a period of [`CPU_PERIOD`]; none: unlimited.
+    /// CPU quota in a period of [`CPU_PERIOD`]; `None` means unlimited.
     pub quota: Option<i64>,
-    /// Bytes; none: unlimited.
+    /// The memory limit in bytes; `None` means unlimited.
     pub memory: Option<i64>,
 }
 
-/// The sum over containers; at least what an init container needs, with running sidecars counted in.
-fn effective(pod: &Pod, of: impl Fn(&Container) -> Option<i64>) -> (i64, bool) {
+/// The sum over containers and sidecars, or the peak during initialization if that is higher. Also returns whether
+/// every container specifies a value.
+fn effective_total(pod: &Pod, amount_of: impl Fn(&Container) -> Option<i64>) -> (i64, bool) {
     let mut all_specified = true;
-    let mut take = |container: &Container| {
-        of(container).filter(|value| *value > 0).unwrap_or_else(|| {
+    let mut amount_or_zero = |container: &Container| {
+        amount_of(container).filter(|value| *value > 0).unwrap_or_else(|| {
             all_specified = false;
             0
         })
     };
-    let mut total: i64 = spec(pod).containers.iter().map(&mut take).sum();
+    let mut total: i64 = spec(pod).containers.iter().map(&mut amount_or_zero).sum();
     let (mut sidecars, mut init) = (0, 0);
     for container in view::init_containers(pod) {
-        let own = take(container);
+        let amount = amount_or_zero(container);
         if view::is_sidecar(container) {
-            sidecars += own;
+            sidecars += amount;
             init = init.max(sidecars);
         } else {
-            init = init.max(own + sidecars);
+            init = init.max(amount + sidecars);
         }
     }
     total = (total + sidecars).max(init);
@@ -142,44 +144,54 @@ fn effective(pod: &Pod, of: impl Fn(&Container) -> Option<i64>) -> (i64, bool) {
 /// A Pod's request of a resource, as the scheduler counts it: thousandths for cpu, bytes for memory.
 pub fn pod_request(pod: &Pod, cpu: bool) -> i64 {
     let name = if cpu { "cpu" } else { "memory" };
-    let read = |map: Option<&Resources>| if cpu { milli(map, name) } else { whole(map, name) };
+    let read = |map: Option<&Resources>| if cpu { milli(map, name) } else { whole_units(map, name) };
     let overhead = read(spec(pod).overhead.as_ref()).unwrap_or_default();
-    let own = spec(pod).resources.as_ref().and_then(|resources| read(resources.requests.as_ref()));
-    let of = |container: &Container| {
+    let pod_level = spec(pod).resources.as_ref().and_then(|resources| read(resources.requests.as_ref()));
+    let container_request = |container: &Container| {
         let resources = container.resources.as_ref();
         if cpu { request_milli_cpu(resources) } else { request_memory(resources) }
     };
-    overhead + own.unwrap_or_else(|| effective(pod, of).0)
+    overhead + pod_level.unwrap_or_else(|| effective_total(pod, container_request).0)
 }
 
 /// A Pod's request of `ephemeral-storage`, in bytes.
 pub(crate) fn pod_storage_request(pod: &Pod) -> i64 {
-    let request = |container: &Container| whole(container.resources.as_ref()?.requests.as_ref(), "ephemeral-storage");
-    effective(pod, request).0 + whole(spec(pod).overhead.as_ref(), "ephemeral-storage").unwrap_or_default()
+    let request =
+        |container: &Container| whole_units(container.resources.as_ref()?.requests.as_ref(), "ephemeral-storage");
+    effective_total(pod, request).0 + whole_units(spec(pod).overhead.as_ref(), "ephemeral-storage").unwrap_or_default()
 }
 
 /// The sum of the containers' `ephemeral-storage` limits, if any has one.
 pub(crate) fn pod_storage_limit(pod: &Pod) -> Option<i64> {
-    let limit = |container: &Container| whole(container.resources.as_ref()?.limits.as_ref(), "ephemeral-storage");
-    Some(effective(pod, limit).0).filter(|total| *total > 0)
+    let limit = |container: &Container| whole_units(container.resources.as_ref()?.limits.as_ref(), "ephemeral-storage");
+    Some(effective_total(pod, limit).0).filter(|total| *total > 0)
 }
 
 /// Limits of the Pod's cgroup.
 pub fn pod_limits(pod: &Pod) -> PodLimits {
     let limit = |cpu: bool| {
-        let read = |map: Option<&Resources>| if cpu { milli(map, "cpu") } else { whole(map, "memory") };
+        let read = |map: Option<&Resources>| if cpu { milli(map, "cpu") } else { whole_units(map, "memory") };
         let overhead = read(spec(pod).overhead.as_ref()).unwrap_or_default();
-        if let Some(own) = spec(pod).resources.as_ref().and_then(|resources| read(resources.limits.as_ref())) {
-            return Some(own + overhead);
+        if let Some(pod_level) = spec(pod).resources.as_ref().and_then(|resources| read(resources.limits.as_ref())) {
+            return Some(pod_level + overhead);
         }
-        let of = |container: &Container| read(container.resources.as_ref().and_then(|r| r.limits.as_ref()));
-        let (total, all_specified) = effective(pod, of);
+        let container_limit =
+            |container: &Container| read(container.resources.as_ref().and_then(|r| r.limits.as_ref()));
+        let (total, all_specified) = effective_total(pod, container_limit);
         (all_specified && total > 0).then_some(total + overhead)
     };
     if qos::class(pod) == Class::BestEffort {
         return PodLimits { shares: MIN_SHARES, ..PodLimits::default() };
     }
     PodLimits { shares: shares(pod_request(pod, true)), quota: limit(true).and_then(quota), memory: limit(false) }
+}
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `whole_units`")]
+pub fn whole(map: Option<&Resources>, name: &str) -> Option<i64> {
+    whole_units(map, name)
 }
 
 #[cfg(test)]
@@ -192,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_become_cgroup_numbers() {
+    fn limits_are_converted_to_cgroup_values() {
         let pod = pod(serde_json::json!([
             {"name": "a", "resources": {"requests": {"cpu": "250m", "memory": "64Mi"}, "limits": {"cpu": "1500m", "memory": "128Mi"}}},
             {"name": "b", "resources": {"requests": {"cpu": "1"}}},
@@ -213,12 +225,13 @@ mod tests {
         let mut pod = pod(containers);
         let resources = serde_json::json!({"requests": {"memory": "500"}});
         pod.spec.as_mut().unwrap().resources = Some(serde_json::from_value(resources).unwrap());
-        let scores: Vec<i64> = spec(&pod).containers.iter().map(|one| oom_score_adj(&pod, one, 1000)).collect();
+        let scores: Vec<i64> =
+            spec(&pod).containers.iter().map(|container| oom_score_adj(&pod, container, 1000)).collect();
         assert_eq!(scores, [700, 800]);
     }
 
     #[test]
-    fn a_pod_without_requests_gets_the_least() {
+    fn pod_without_requests_gets_minimum_shares() {
         let pod = pod(serde_json::json!([{"name": "a"}]));
         let limits = container_limits(&pod, &pod.spec.as_ref().unwrap().containers[0], 1 << 30);
         assert_eq!((limits.cpu_shares, limits.memory_limit_in_bytes, limits.oom_score_adj), (2, 0, 1000));

@@ -80,7 +80,7 @@ pub fn init_containers(pod: &Pod) -> &[Container] {
     spec(pod).init_containers.as_deref().unwrap_or_default()
 }
 
-/// Ephemeral containers in the shape of ordinary ones.
+/// Ephemeral containers, converted to regular `Container`s.
 pub fn ephemeral_containers(pod: &Pod) -> Vec<Container> {
     let containers = spec(pod).ephemeral_containers.as_deref().unwrap_or_default();
     containers
@@ -116,7 +116,7 @@ pub fn container(pod: &Pod, name: &str) -> Option<(Role, Container)> {
         .or_else(|| find(&ephemeral_containers(pod)).map(|container| (Role::Ephemeral, container)))
 }
 
-/// An init container that keeps running beside the others.
+/// Whether this is an init container that keeps running alongside the regular containers.
 pub fn is_sidecar(container: &Container) -> bool {
     container.restart_policy.as_deref() == Some("Always")
 }

@@ -52,9 +52,9 @@ impl Credential {
     pub fn hash(&self) -> String {
         let fields = [("username", &self.user), ("password", &self.password), ("email", &self.email)];
         let present = fields.into_iter().filter(|(_, value)| !value.is_empty());
-        let written: Vec<String> =
+        let entries: Vec<String> =
             present.map(|(key, value)| format!("\"{key}\":{}", serde_json::Value::from(value.as_str()))).collect();
-        let json = format!("{{{}}}", written.join(","));
+        let json = format!("{{{}}}", entries.join(","));
         // Go's encoder escapes HTML characters.
         let json = json.replace('&', "\\u0026").replace('<', "\\u003c").replace('>', "\\u003e");
         Sha256::digest(json.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
@@ -86,8 +86,8 @@ impl Keyring {
 
     /// The credentials for a repository (with its registry, see [`repository`]); longer paths first.
     pub fn lookup(&self, repository: &str) -> Vec<Credential> {
-        let fits = self.0.iter().rev().filter(|(key, _)| matches(key, repository));
-        let found: Vec<Credential> = fits.flat_map(|(_, credentials)| credentials.clone()).collect();
+        let matching = self.0.iter().rev().filter(|(key, _)| matches(key, repository));
+        let found: Vec<Credential> = matching.flat_map(|(_, credentials)| credentials.clone()).collect();
         if found.is_empty() && repository.starts_with("docker.io/") {
             return self.0.get(DEFAULT_HOST).cloned().unwrap_or_default();
         }
@@ -144,25 +144,26 @@ fn split(url: &str) -> (Vec<&str>, &str, &str) {
 
 /// Whether a key applies to a repository. A wildcard matches within one label of the host name.
 fn matches(key: &str, repository: &str) -> bool {
-    let ((parts, port, path), (wanted, wanted_port, wanted_path)) = (split(key), split(repository));
-    port == wanted_port
-        && parts.len() == wanted.len()
-        && wanted_path.starts_with(path)
-        && parts.iter().zip(wanted).all(|(part, wanted)| fits(part, wanted))
+    let ((parts, port, path), (repo_parts, repo_port, repo_path)) = (split(key), split(repository));
+    port == repo_port
+        && parts.len() == repo_parts.len()
+        && repo_path.starts_with(path)
+        && parts.iter().zip(repo_parts).all(|(part, label)| glob_matches(part, label))
 }
 
 /// Go's `filepath.Match` without character classes, which no host name has.
-fn fits(pattern: &str, text: &str) -> bool {
+fn glob_matches(pattern: &str, text: &str) -> bool {
     let mut pattern_rest = pattern.chars();
     match pattern_rest.next() {
         None => text.is_empty(),
         Some('*') => {
             let ends = text.char_indices().map(|(at, _)| at).chain([text.len()]);
-            ends.into_iter().any(|at| fits(pattern_rest.as_str(), &text[at..]))
+            ends.into_iter().any(|at| glob_matches(pattern_rest.as_str(), &text[at..]))
         }
-        Some(wanted) => {
+        Some(expected) => {
             let mut rest = text.chars();
-            rest.next().is_some_and(|c| wanted == '?' || wanted == c) && fits(pattern_rest.as_str(), rest.as_str())
+            rest.next().is_some_and(|c| expected == '?' || expected == c)
+                && glob_matches(pattern_rest.as_str(), rest.as_str())
         }
     }
 }
@@ -231,7 +232,7 @@ pub(super) mod tests {
         assert_eq!(users(&auths, "r.example:5000/x"), ["u"]);
         assert_eq!(users(&auths, "r.example:5000/team/x@sha256:00"), ["team", "u"], "the longer path first");
         assert_eq!(users(&auths, "a.wild.example/x"), ["w"]);
-        for stranger in [
+        for unrelated in [
             "other.example/x",
             "r.example/x",
             "evilwild.example/x",
@@ -239,14 +240,14 @@ pub(super) mod tests {
             "wild.example/x",
             "a.wild.example:1/x",
         ] {
-            assert!(users(&auths, stranger).is_empty(), "{stranger}");
+            assert!(users(&auths, unrelated).is_empty(), "{unrelated}");
         }
     }
 
     // Expected: TestUrlsMatch of upstream's credentialprovider/keyring_test.go.
     #[test]
     fn names_are_matched_part_by_part() {
-        for (glob, url, fit) in [
+        for (glob, url, expected) in [
             ("*.kubernetes.io", "prefix.kubernetes.io", true),
             ("prefix.*.io", "prefix.kubernetes.io", true),
             ("prefix.kubernetes.*", "prefix.kubernetes.io", true),
@@ -260,7 +261,7 @@ pub(super) mod tests {
             ("a.b:80", "a.b:80/x", true),
             ("a.b:80", "a.b:81/x", false),
         ] {
-            assert_eq!(matches(glob, url), fit, "{glob} {url}");
+            assert_eq!(matches(glob, url), expected, "{glob} {url}");
         }
     }
 
@@ -275,13 +276,13 @@ pub(super) mod tests {
 
     #[test]
     fn repositories() {
-        for (image, full) in [
+        for (image, expected) in [
             ("busybox", "docker.io/library/busybox"),
             ("index.docker.io/a/b:1", "docker.io/a/b"),
             ("localhost:5000/a@sha256:0", "localhost:5000/a"),
             ("localhost/a:1@sha256:0", "localhost/a"),
         ] {
-            assert_eq!(repository(image), full);
+            assert_eq!(repository(image), expected);
         }
     }
 }

@@ -36,10 +36,11 @@ fn start_error(reason: &str, message: String, retry: Duration) -> StartError {
     StartError { failure: StartFailure { reason: reason.into(), message }, retry }
 }
 
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 impl Puller {
-    /// At most `parallelism` pulls run in parallel. `records` decide which Pods may use an image that is already present.
+    /// At most `parallelism` pulls run in parallel. `records` decide which Pods may use an image that is already
+    /// present.
     pub fn new(
         cri: Cri,
         objects: Arc<dyn Objects>,
@@ -74,21 +75,21 @@ impl Puller {
         } else {
             "IfNotPresent"
         });
-        let absent = || {
+        let never_pull_error = || {
             // The same message for an image that the Pod may not use, so as not to reveal that it is present.
             let message = format!("Container image \"{requested}\" is not present with pull policy of Never");
             event(true, "ErrImageNeverPull", message.clone());
-            Err(start_error("ErrImageNeverPull", message, RETRY))
+            Err(start_error("ErrImageNeverPull", message, RETRY_DELAY))
         };
         let mut credentials = None;
         if policy != "Always" {
             match self.cri.image_status(&image).await {
                 Ok(Some(present)) => {
-                    let held = self.credentials(pod, &image).await;
-                    let must_pull = self.records.must_pull(requested, &present.id, || held.clone());
-                    credentials = Some(held);
+                    let available = self.credentials(pod, &image).await;
+                    let must_pull = self.records.must_pull(requested, &present.id, || available.clone());
+                    credentials = Some(available);
                     if must_pull && policy == "Never" {
-                        return absent();
+                        return never_pull_error();
                     }
                     if must_pull {
                         return self.pull(pod, container, (requested, &image), sandbox, pulls, credentials).await;
@@ -102,12 +103,12 @@ impl Puller {
                     );
                     return Ok(present);
                 }
-                Ok(None) if policy == "Never" => return absent(),
+                Ok(None) if policy == "Never" => return never_pull_error(),
                 Ok(None) => {}
                 Err(error) => {
                     let message = format!("Failed to inspect image \"{requested}\": {error}");
                     event(true, "InspectFailed", message.clone());
-                    return Err(start_error("ImageInspectError", message, RETRY));
+                    return Err(start_error("ImageInspectError", message, RETRY_DELAY));
                 }
             }
         }
@@ -115,9 +116,15 @@ impl Puller {
     }
 
     /// The `ImagePullBackOff` error while the backoff lasts. `is_reported` suppresses the event.
-    pub fn pause(&self, pod: &Pod, container: &Container, pulls: &Pulls, is_reported: bool) -> Option<StartError> {
+    pub fn check_backoff(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        pulls: &Pulls,
+        is_reported: bool,
+    ) -> Option<StartError> {
         let requested = container.image.as_deref().unwrap_or_default();
-        let not_yet = pulls.backoffs.check_since_failure(requested, Timestamp::now()).err()?;
+        let backoff = pulls.backoffs.check_since_failure(requested, Timestamp::now()).err()?;
         let mut message = format!("Back-off pulling image \"{requested}\"");
         if !is_reported {
             self.events.pod(pod, Some(&container.name), false, "BackOff", message.clone());
@@ -125,7 +132,7 @@ impl Puller {
         if let Some(last) = pulls.last_errors.get(requested) {
             message = format!("{message}: {last}");
         }
-        Some(start_error("ImagePullBackOff", message, not_yet.left))
+        Some(start_error("ImagePullBackOff", message, backoff.left))
     }
 
     async fn pull(
@@ -140,31 +147,31 @@ impl Puller {
         let event =
             |warning, reason, message: String| self.events.pod(pod, Some(&container.name), warning, reason, message);
         let credentials = match credentials {
-            Some(held) => held,
+            Some(available) => available,
             None => self.credentials(pod, image).await,
         };
-        if let Err(error) = self.records.intend(requested) {
+        if let Err(error) = self.records.record_intent(requested) {
             let message = format!("Failed to record image pull intent for container image \"{requested}\": {error}");
-            return Err(start_error("ErrImagePull", message, RETRY));
+            return Err(start_error("ErrImagePull", message, RETRY_DELAY));
         }
         event(false, "Pulling", format!("Pulling image \"{requested}\""));
-        let waiting = Instant::now();
+        let queued = Instant::now();
         let permit = self.parallelism.acquire().await;
         let started = Instant::now();
-        let pulled = self.fetch(image, credentials, sandbox).await;
+        let pulled = self.try_credentials(image, credentials, sandbox).await;
         drop(permit);
         match pulled {
-            Ok((pulled, with)) => {
-                self.records.pulled(requested, &pulled.id, with.as_ref());
+            Ok((pulled, credential)) => {
+                self.records.pulled(requested, &pulled.id, credential.as_ref());
                 pulls.backoffs.reset(requested);
                 pulls.last_errors.remove(requested);
                 let millis = |since: Instant| go_duration(Duration::from_millis(since.elapsed().as_millis() as u64));
-                let (took, in_all) = (millis(started), millis(waiting));
+                let (took, total) = (millis(started), millis(queued));
                 event(
                     false,
                     "Pulled",
                     format!(
-                        "Successfully pulled image \"{requested}\" in {took} ({in_all} including waiting). Image size: {} bytes.",
+                        "Successfully pulled image \"{requested}\" in {took} ({total} including waiting). Image size: {} bytes.",
                         pulled.size
                     ),
                 );
@@ -183,7 +190,7 @@ impl Puller {
     }
 
     /// Tries each credential in turn, or pulls anonymously if there is none. Also returns the one that worked.
-    async fn fetch(
+    async fn try_credentials(
         &self,
         image: &str,
         credentials: Vec<Credential>,
@@ -194,11 +201,11 @@ impl Puller {
             false => credentials.into_iter().map(Some).collect(),
         };
         let mut errors: Vec<Error> = Vec::new();
-        for with in attempts {
-            match self.cri.pull_image(image, with.as_ref().map(Credential::auth), sandbox.clone()).await {
+        for credential in attempts {
+            match self.cri.pull_image(image, credential.as_ref().map(Credential::auth), sandbox.clone()).await {
                 Ok(reference) => {
-                    let known = self.cri.image_status(&reference).await?;
-                    return Ok((known.unwrap_or(pb::Image { id: reference, ..Default::default() }), with));
+                    let status = self.cri.image_status(&reference).await?;
+                    return Ok((status.unwrap_or(pb::Image { id: reference, ..Default::default() }), credential));
                 }
                 Err(error) if errors.iter().any(|other| other.to_string() == error.to_string()) => {}
                 Err(error) => errors.push(error),
@@ -263,9 +270,9 @@ fn with_default_tag(image: &str) -> Result<String, &'static str> {
     }
     let (path, last) = image.rsplit_once('/').map_or(("", image), |(path, last)| (path, last));
     let (name, tag) = last.split_once(':').map_or((last, None), |(name, tag)| (name, Some(tag)));
-    let lower = |text: &str| !text.chars().any(char::is_uppercase);
-    let repository = path.split('/').skip(usize::from(path.contains(['.', ':']))).all(lower);
-    if name.is_empty() || !lower(name) || !repository || tag == Some("") {
+    let is_lowercase = |text: &str| !text.chars().any(char::is_uppercase);
+    let is_path_valid = path.split('/').skip(usize::from(path.contains(['.', ':']))).all(is_lowercase);
+    if name.is_empty() || !is_lowercase(name) || !is_path_valid || tag == Some("") {
         return Err(INVALID);
     }
     Ok(match tag {
@@ -276,7 +283,19 @@ fn with_default_tag(image: &str) -> Result<String, &'static str> {
 
 impl std::fmt::Debug for Puller {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Puller").field("at_once", &self.parallelism.available_permits()).finish_non_exhaustive()
+        f.debug_struct("Puller")
+            .field("available_permits", &self.parallelism.available_permits())
+            .finish_non_exhaustive()
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Puller {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `check_backoff`")]
+    pub fn pause(&self, pod: &Pod, container: &Container, pulls: &Pulls, is_reported: bool) -> Option<StartError> {
+        self.check_backoff(pod, container, pulls, is_reported)
     }
 }
 
@@ -286,7 +305,7 @@ mod tests {
 
     #[test]
     fn default_tags() {
-        for (image, full) in [
+        for (image, expected) in [
             ("busybox", Ok("busybox:latest")),
             ("busybox:1", Ok("busybox:1")),
             ("localhost:5000/a/b", Ok("localhost:5000/a/b:latest")),
@@ -296,7 +315,7 @@ mod tests {
             ("a b", Err(())),
             ("a:", Err(())),
         ] {
-            assert_eq!(with_default_tag(image).map_err(|_| ()), full.map(str::to_owned), "{image}");
+            assert_eq!(with_default_tag(image).map_err(|_| ()), expected.map(str::to_owned), "{image}");
         }
     }
 }

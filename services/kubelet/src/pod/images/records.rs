@@ -17,9 +17,9 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use trireme_proto::runtime::v1 as pb;
 
-const VERSION: &str = "kubelet.config.k8s.io/v1beta1";
-/// The most Secrets recorded for an image, beyond those that it was pulled with.
-const MANY: usize = 100;
+const API_VERSION: &str = "kubelet.config.k8s.io/v1beta1";
+/// The maximum number of Secrets recorded for an image, beyond those that it was pulled with.
+const MAX_SECRETS: usize = 100;
 
 /// The images for which a Pod's credentials are verified (`imagePullCredentialsVerificationPolicy`).
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -37,31 +37,32 @@ pub enum Verification {
 
 impl Verification {
     /// Parses upstream's policy names. `list` is `preloadedImagesVerificationAllowlist`.
-    pub fn of(name: &str, list: &[String]) -> Result<Self> {
+    pub fn parse(name: &str, list: &[String]) -> Result<Self> {
         match name {
             "NeverVerify" => Ok(Self::Never),
             "" | "NeverVerifyPreloadedImages" => Ok(Self::NotPreloaded),
             "AlwaysVerify" => Ok(Self::Always),
             "NeverVerifyAllowlistedImages" => {
-                list.iter().map(|pattern| listed(pattern)).collect::<Result<_>>().map(Self::NotListed)
+                list.iter().map(|pattern| parse_allowlist_entry(pattern)).collect::<Result<_>>().map(Self::NotListed)
             }
-            other => Err(Error::Config(format!("imagePullCredentialsVerificationPolicy: \"{other}\" is not known"))),
+            other => Err(Error::Config(format!("imagePullCredentialsVerificationPolicy: unknown policy \"{other}\""))),
         }
     }
 
-    fn is_wanted(&self, image: &str, pulled_by_kubelet: bool) -> bool {
+    fn is_required(&self, image: &str, pulled_by_kubelet: bool) -> bool {
         let name = without_tag(image);
-        let fits = |pattern: &String| name == pattern || (pattern.ends_with('/') && name.starts_with(pattern.as_str()));
+        let is_match =
+            |pattern: &String| name == pattern || (pattern.ends_with('/') && name.starts_with(pattern.as_str()));
         match self {
             Self::Never => false,
             Self::NotPreloaded => pulled_by_kubelet,
-            Self::NotListed(list) => !list.iter().any(fits),
+            Self::NotListed(list) => !list.iter().any(is_match),
             Self::Always => true,
         }
     }
 }
 
-fn listed(pattern: &str) -> Result<String> {
+fn parse_allowlist_entry(pattern: &str) -> Result<String> {
     let name = pattern.strip_suffix("/*").map_or_else(|| pattern.to_owned(), |start| format!("{start}/"));
     if name.trim() != name || name.contains('*') || matches!(name.as_str(), "" | "/") || without_tag(&name) != name {
         return Err(Error::Config(format!(
@@ -73,7 +74,7 @@ fn listed(pattern: &str) -> Result<String> {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Intent {
+struct PullIntent {
     kind: String,
     api_version: String,
     image: String,
@@ -87,14 +88,14 @@ struct Record {
     last_updated_time: String,
     image_ref: String,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    credential_mapping: BTreeMap<String, Keys>,
+    credential_mapping: BTreeMap<String, PullCredentials>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
-struct Keys {
+struct PullCredentials {
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    kubernetes_secrets: Vec<Key>,
+    kubernetes_secrets: Vec<PullSecret>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     kubernetes_service_accounts: Vec<serde_json::Value>,
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -103,15 +104,15 @@ struct Keys {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Key {
+struct PullSecret {
     uid: String,
     namespace: String,
     name: String,
     credential_hash: String,
 }
 
-impl Key {
-    fn of(credential: &Credential) -> Self {
+impl PullSecret {
+    fn from_credential(credential: &Credential) -> Self {
         let (namespace, name, uid) = credential.secret.clone();
         Self { uid, namespace, name, credential_hash: credential.hash() }
     }
@@ -128,7 +129,7 @@ pub struct Records {
     pulled: PathBuf,
     verification: Verification,
     /// Pulls in progress, by image.
-    running: Mutex<HashMap<String, usize>>,
+    in_progress: Mutex<HashMap<String, usize>>,
 }
 
 impl Records {
@@ -139,14 +140,14 @@ impl Records {
             let created = std::fs::DirBuilder::new().recursive(true).mode(0o700).create(dir);
             created.map_err(|error| Error::io("create", dir, error))?;
         }
-        Ok(Self { pulling, pulled, verification, running: Mutex::default() })
+        Ok(Self { pulling, pulled, verification, in_progress: Mutex::default() })
     }
 
     /// Records the images of pulls that a restart interrupted as usable by no Pod, and drops the records of removed
     /// images.
     pub fn adopt(&self, images: &[pb::Image]) {
-        let _lock = self.running.lock();
-        let intents: Vec<Intent> = all(&self.pulling);
+        let _lock = self.in_progress.lock();
+        let intents: Vec<PullIntent> = read_all(&self.pulling);
         let names = |image: &pb::Image| -> HashSet<String> {
             image.repo_tags.iter().chain(&image.repo_digests).cloned().collect()
         };
@@ -154,38 +155,42 @@ impl Records {
             // Upstream compares names as written, but the runtime reports `busybox` as
             // docker.io/library/busybox:latest.
             let full = with_tag(&intent.image);
-            let arrived =
+            let present_image =
                 images.iter().find(|image| names(image).contains(&full) || names(image).contains(&intent.image));
-            let stored = arrived.map_or(Ok(()), |image| self.record_pull(&intent.image, &image.id, None));
+            let stored = present_image.map_or(Ok(()), |image| self.record_pull(&intent.image, &image.id, None));
             let outcome = stored.and_then(|()| remove(&self.pulling, &intent.image));
-            report(outcome, &intent.image);
+            log_failure(outcome, &intent.image);
         }
         let present: HashSet<&str> = images.iter().map(|image| image.id.as_str()).collect();
-        for record in all::<Record>(&self.pulled) {
+        for record in read_all::<Record>(&self.pulled) {
             if !present.contains(record.image_ref.as_str()) {
-                report(remove(&self.pulled, &record.image_ref), &record.image_ref);
+                log_failure(remove(&self.pulled, &record.image_ref), &record.image_ref);
             }
         }
     }
 
     /// Records that a pull is about to begin. `image` is the name in the Pod's spec.
-    pub fn intend(&self, image: &str) -> Result<()> {
-        let mut running = self.running.lock();
-        let intent = Intent { kind: "ImagePullIntent".into(), api_version: VERSION.into(), image: image.to_owned() };
+    pub fn record_intent(&self, image: &str) -> Result<()> {
+        let mut in_progress = self.in_progress.lock();
+        let intent =
+            PullIntent { kind: "ImagePullIntent".into(), api_version: API_VERSION.into(), image: image.to_owned() };
         write(&self.pulling, image, &intent)?;
-        *running.entry(image.to_owned()).or_default() += 1;
+        *in_progress.entry(image.to_owned()).or_default() += 1;
         Ok(())
     }
 
     /// Records a successful pull. Without a credential, every Pod may use the image.
-    pub fn pulled(&self, image: &str, image_ref: &str, with: Option<&Credential>) {
-        let mut running = self.running.lock();
-        let keys = match with {
-            Some(credential) => Keys { kubernetes_secrets: vec![Key::of(credential)], ..Keys::default() },
-            None => Keys { node_pods_accessible: true, ..Keys::default() },
+    pub fn pulled(&self, image: &str, image_ref: &str, credential: Option<&Credential>) {
+        let mut in_progress = self.in_progress.lock();
+        let keys = match credential {
+            Some(credential) => PullCredentials {
+                kubernetes_secrets: vec![PullSecret::from_credential(credential)],
+                ..PullCredentials::default()
+            },
+            None => PullCredentials { node_pods_accessible: true, ..PullCredentials::default() },
         };
         match self.record_pull(image, image_ref, Some(keys)) {
-            Ok(()) => self.over(&mut running, image),
+            Ok(()) => self.finish_pull(&mut in_progress, image),
             // The intent stays on disk, so the image still counts as pulled by a kubelet.
             Err(error) => tracing::error!(%error, image, "failed to write image pull record"),
         }
@@ -193,65 +198,66 @@ impl Records {
 
     /// Records that a pull failed.
     pub fn failed(&self, image: &str) {
-        self.over(&mut self.running.lock(), image);
+        self.finish_pull(&mut self.in_progress.lock(), image);
     }
 
-    fn over(&self, running: &mut HashMap<String, usize>, image: &str) {
-        match running.get_mut(image) {
+    fn finish_pull(&self, in_progress: &mut HashMap<String, usize>, image: &str) {
+        match in_progress.get_mut(image) {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
-                running.remove(image);
-                report(remove(&self.pulling, image), image);
+                in_progress.remove(image);
+                log_failure(remove(&self.pulling, image), image);
             }
         }
     }
 
     /// Whether a Pod with these credentials must pull an image that is present. It must if the record is unreadable.
-    pub fn must_pull(&self, image: &str, image_ref: &str, has: impl FnOnce() -> Vec<Credential>) -> bool {
-        let _lock = self.running.lock();
-        let (record, intents) = match (read::<Record>(&self.pulled, image_ref), read::<Intent>(&self.pulling, image)) {
-            (Ok(record), Ok(intent)) => {
-                (record.filter(|r| r.image_ref == image_ref), intent.is_some_and(|intent| intent.image == image))
-            }
-            (Err(error), _) | (_, Err(error)) => {
-                tracing::warn!(%error, image, "failed to read image pull record");
-                return true;
-            }
-        };
-        if !self.verification.is_wanted(image, record.is_some() || intents) {
+    pub fn must_pull(&self, image: &str, image_ref: &str, credentials: impl FnOnce() -> Vec<Credential>) -> bool {
+        let _lock = self.in_progress.lock();
+        let (record, has_intent) =
+            match (read::<Record>(&self.pulled, image_ref), read::<PullIntent>(&self.pulling, image)) {
+                (Ok(record), Ok(intent)) => {
+                    (record.filter(|r| r.image_ref == image_ref), intent.is_some_and(|intent| intent.image == image))
+                }
+                (Err(error), _) | (_, Err(error)) => {
+                    tracing::warn!(%error, image, "failed to read image pull record");
+                    return true;
+                }
+            };
+        if !self.verification.is_required(image, record.is_some() || has_intent) {
             return false;
         }
-        let Some(known) = record.and_then(|record| record.credential_mapping.get(without_tag(image)).cloned()) else {
+        let Some(allowed) = record.and_then(|record| record.credential_mapping.get(without_tag(image)).cloned()) else {
             return true;
         };
-        if known.node_pods_accessible {
+        if allowed.node_pods_accessible {
             return false;
         }
-        let secrets = &known.kubernetes_secrets;
+        let secrets = &allowed.kubernetes_secrets;
         if secrets.is_empty() {
             return true;
         }
-        for key in has().iter().map(Key::of) {
-            let by_hash = secrets.iter().any(|known| known.credential_hash == key.credential_hash);
-            let same = secrets.iter().find(|known| known.is_same_secret(&key));
+        for key in credentials().iter().map(PullSecret::from_credential) {
+            let by_hash = secrets.iter().any(|secret| secret.credential_hash == key.credential_hash);
+            let same = secrets.iter().find(|secret| secret.is_same_secret(&key));
             if !by_hash && same.is_none() {
                 continue;
             }
             // Also accept the same credential in another Secret, and the same Secret with a rotated credential.
-            if same.is_none_or(|known| known.credential_hash != key.credential_hash) && secrets.len() < MANY {
-                let keys = Keys { kubernetes_secrets: vec![key], ..Keys::default() };
-                report(self.record_pull(image, image_ref, Some(keys)), image);
+            if same.is_none_or(|secret| secret.credential_hash != key.credential_hash) && secrets.len() < MAX_SECRETS {
+                let keys = PullCredentials { kubernetes_secrets: vec![key], ..PullCredentials::default() };
+                log_failure(self.record_pull(image, image_ref, Some(keys)), image);
             }
             return false;
         }
         true
     }
 
-    fn record_pull(&self, image: &str, image_ref: &str, keys: Option<Keys>) -> Result<()> {
-        let known = read::<Record>(&self.pulled, image_ref).unwrap_or_default();
-        let mut record = known.clone().unwrap_or_else(|| Record {
+    fn record_pull(&self, image: &str, image_ref: &str, keys: Option<PullCredentials>) -> Result<()> {
+        let existing = read::<Record>(&self.pulled, image_ref).unwrap_or_default();
+        let mut record = existing.clone().unwrap_or_else(|| Record {
             kind: "ImagePulledRecord".into(),
-            api_version: VERSION.into(),
+            api_version: API_VERSION.into(),
             last_updated_time: String::new(),
             image_ref: image_ref.to_owned(),
             credential_mapping: BTreeMap::new(),
@@ -259,7 +265,7 @@ impl Records {
         if let Some(keys) = keys {
             merge(record.credential_mapping.entry(without_tag(image).to_owned()).or_default(), keys);
         }
-        if known.as_ref() == Some(&record) {
+        if existing.as_ref() == Some(&record) {
             return Ok(());
         }
         let now = Timestamp::now();
@@ -268,20 +274,20 @@ impl Records {
     }
 }
 
-fn merge(known: &mut Keys, new: Keys) {
-    if known.node_pods_accessible {
+fn merge(existing: &mut PullCredentials, new: PullCredentials) {
+    if existing.node_pods_accessible {
         return;
     }
     if new.node_pods_accessible {
-        *known = new;
+        *existing = new;
         return;
     }
     for key in new.kubernetes_secrets {
-        known.kubernetes_secrets.retain(|other| !other.is_same_secret(&key));
-        known.kubernetes_secrets.push(key);
+        existing.kubernetes_secrets.retain(|other| !other.is_same_secret(&key));
+        existing.kubernetes_secrets.push(key);
     }
-    let order = |key: &Key| (key.namespace.clone(), key.name.clone(), key.uid.clone());
-    known.kubernetes_secrets.sort_by_key(order);
+    let order = |key: &PullSecret| (key.namespace.clone(), key.name.clone(), key.uid.clone());
+    existing.kubernetes_secrets.sort_by_key(order);
 }
 
 fn with_tag(image: &str) -> String {
@@ -308,7 +314,7 @@ fn read_at<T: DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     }
 }
 
-fn all<T: DeserializeOwned>(dir: &Path) -> Vec<T> {
+fn read_all<T: DeserializeOwned>(dir: &Path) -> Vec<T> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     let is_record_file = |path: &PathBuf| {
         path.extension().is_none() && path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("sha256-"))
@@ -316,7 +322,7 @@ fn all<T: DeserializeOwned>(dir: &Path) -> Vec<T> {
     entries
         .filter(is_record_file)
         .filter_map(|path| {
-            read_at(&path).inspect_err(|error| tracing::warn!(%error, "failed to update image pull record")).ok()?
+            read_at(&path).inspect_err(|error| tracing::warn!(%error, "failed to read image pull record")).ok()?
         })
         .collect()
 }
@@ -324,15 +330,16 @@ fn all<T: DeserializeOwned>(dir: &Path) -> Vec<T> {
 /// Writes a file atomically, readable only by root.
 fn write(dir: &Path, name: &str, value: &impl Serialize) -> Result<()> {
     let path = file(dir, name);
-    let new = path.with_extension("tmp");
-    let put = || -> std::io::Result<()> {
+    let temp_path = path.with_extension("tmp");
+    let write_atomically = || -> std::io::Result<()> {
         let bytes = serde_json::to_vec(value)?;
-        let mut file = std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&new)?;
+        let mut file =
+            std::fs::OpenOptions::new().create(true).truncate(true).write(true).mode(0o600).open(&temp_path)?;
         std::io::Write::write_all(&mut file, &bytes)?;
         file.sync_all()?;
-        std::fs::rename(&new, &path)
+        std::fs::rename(&temp_path, &path)
     };
-    put().map_err(|error| Error::io("write", &path, error))
+    write_atomically().map_err(|error| Error::io("write", &path, error))
 }
 
 fn remove(dir: &Path, name: &str) -> Result<()> {
@@ -343,9 +350,27 @@ fn remove(dir: &Path, name: &str) -> Result<()> {
     }
 }
 
-fn report(outcome: Result<()>, image: &str) {
+fn log_failure(outcome: Result<()>, image: &str) {
     if let Err(error) = outcome {
         tracing::error!(%error, image, "failed to store image pull record");
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Verification {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `parse`")]
+    pub fn of(name: &str, list: &[String]) -> Result<Self> {
+        Self::parse(name, list)
+    }
+}
+
+impl Records {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `record_intent`")]
+    pub fn intend(&self, image: &str) -> Result<()> {
+        self.record_intent(image)
     }
 }
 
@@ -365,7 +390,7 @@ mod tests {
     }
 
     fn records(dir: &Path, policy: &str) -> Records {
-        Records::open(dir, Verification::of(policy, &["r.example/*".to_owned()]).unwrap()).unwrap()
+        Records::open(dir, Verification::parse(policy, &["r.example/*".to_owned()]).unwrap()).unwrap()
     }
 
     #[test]
@@ -373,7 +398,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = records(dir.path(), "");
         assert!(!store.must_pull(IMAGE, REF, Vec::new), "preloaded");
-        store.intend(IMAGE).unwrap();
+        store.record_intent(IMAGE).unwrap();
         assert!(store.must_pull(IMAGE, REF, Vec::new), "being pulled");
         store.pulled(IMAGE, REF, Some(&credential("a", "p")));
         for records in [&store, &records(dir.path(), "")] {
@@ -394,7 +419,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let store = records(dir.path(), "");
         store.pulled(IMAGE, REF, Some(&credential("a", "p")));
-        store.intend(IMAGE).unwrap();
+        store.record_intent(IMAGE).unwrap();
         store.pulled(IMAGE, REF, None);
         assert!(!store.must_pull(IMAGE, REF, Vec::new));
     }
@@ -403,14 +428,14 @@ mod tests {
     fn an_interrupted_pull_must_be_repeated() {
         let dir = tempfile::tempdir().unwrap();
         let before = records(dir.path(), "");
-        before.intend(IMAGE).unwrap();
+        before.record_intent(IMAGE).unwrap();
         before.pulled("gone:1", "sha256:9", None);
         let after = records(dir.path(), "");
         after.adopt(&[pb::Image { id: REF.into(), repo_tags: vec![IMAGE.into()], ..Default::default() }]);
         assert!(after.must_pull(IMAGE, REF, || vec![credential("a", "p")]));
         assert_eq!(std::fs::read_dir(&after.pulling).unwrap().count(), 0);
-        assert_eq!(std::fs::read_dir(&after.pulled).unwrap().count(), 1, "that of an image that is gone went");
-        after.intend("failed:1").unwrap();
+        assert_eq!(std::fs::read_dir(&after.pulled).unwrap().count(), 1, "the record of the removed image was deleted");
+        after.record_intent("failed:1").unwrap();
         after.failed("failed:1");
         assert_eq!(std::fs::read_dir(&after.pulling).unwrap().count(), 0);
     }
@@ -437,9 +462,9 @@ mod tests {
 
     #[test]
     fn policies() {
-        assert!(Verification::of("Other", &[]).is_err());
+        assert!(Verification::parse("Other", &[]).is_err());
         for bad in ["", "*", "/*", "a*b/*", "a:1", " a"] {
-            assert!(Verification::of("NeverVerifyAllowlistedImages", &[bad.to_owned()]).is_err(), "{bad}");
+            assert!(Verification::parse("NeverVerifyAllowlistedImages", &[bad.to_owned()]).is_err(), "{bad}");
         }
     }
 }

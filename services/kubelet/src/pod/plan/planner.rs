@@ -99,13 +99,14 @@ pub fn judge_sandbox(pod: &Pod, state: &PodState) -> SandboxVerdict {
 /// Plans the next actions for a Pod that should be running.
 pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
     let verdict = check_sandbox(pod, state);
-    let mut plan = Plan { sandbox_id: verdict.id.clone(), remove: restart::to_remove(pod, state), ..Plan::default() };
+    let mut plan =
+        Plan { sandbox_id: verdict.id.clone(), remove: restart::containers_to_remove(pod, state), ..Plan::default() };
     if !plan.remove.is_empty() {
         return plan;
     }
     if verdict.changed {
         plan.kill_pod = true;
-        start_over(pod, state, verdict.attempt, &mut plan);
+        plan_new_sandbox(pod, state, verdict.attempt, &mut plan);
         return plan;
     }
 
@@ -150,7 +151,7 @@ pub fn plan(pod: &Pod, state: &PodState, probes: &Results) -> Plan {
 }
 
 /// Plans a new sandbox, unless no container is left to run.
-fn start_over(pod: &Pod, state: &PodState, attempt: u32, plan: &mut Plan) {
+fn plan_new_sandbox(pod: &Pod, state: &PodState, attempt: u32, plan: &mut Plan) {
     if !restart::on_failure(pod) && attempt != 0 && !state.containers.is_empty() {
         return;
     }
@@ -231,28 +232,30 @@ fn kill_unknown(container: &ContainerState, subject: &str) -> Kill {
 /// They are checked from the last to the first, because early ones may have been garbage collected. The existence of
 /// one proves that those before it succeeded.
 fn plan_init(pod: &Pod, state: &PodState, probes: &Results, plan: &mut Plan) -> bool {
-    let all = view::init_containers(pod);
-    if all.is_empty() {
+    let containers = view::init_containers(pod);
+    if containers.is_empty() {
         return true;
     }
     let mut initialized = restart::is_initialized(pod, state);
-    let mut passed = initialized;
-    let last = all.len() - 1;
-    for (index, container) in all.iter().enumerate().rev() {
+    let mut later_started = initialized;
+    let last = containers.len() - 1;
+    for (index, container) in containers.iter().enumerate().rev() {
         let sidecar = view::is_sidecar(container);
         let Some(current) = state.active(&container.name) else {
-            if passed && sidecar {
+            if later_started && sidecar {
                 plan.start_init.push(index);
             }
             continue;
         };
-        if passed && !sidecar {
+        if later_started && !sidecar {
             continue;
         }
         match current.stage {
             Stage::Created => plan.start_init.push(index),
             Stage::Running if !sidecar => {}
-            Stage::Running => plan_sidecar(index, last, container, current, probes, passed, &mut initialized, plan),
+            Stage::Running => {
+                plan_sidecar(index, last, container, current, probes, later_started, &mut initialized, plan)
+            }
             Stage::Exited if sidecar => plan.start_init.push(index),
             Stage::Exited | Stage::Unknown => {
                 if restart::init_has_failed(current.stage, current.exit_code) {
@@ -272,9 +275,9 @@ fn plan_init(pod: &Pod, state: &PodState, probes: &Results, plan: &mut Plan) -> 
                 }
             }
         }
-        passed = true;
+        later_started = true;
     }
-    if !passed {
+    if !later_started {
         plan.start_init.push(0);
     }
     plan.start_init.sort_unstable();
@@ -299,7 +302,7 @@ fn plan_sidecar(
     container: &Container,
     current: &ContainerState,
     probes: &Results,
-    passed: bool,
+    later_started: bool,
     initialized: &mut bool,
     plan: &mut Plan,
 ) {
@@ -325,7 +328,7 @@ fn plan_sidecar(
     }
     if index == last {
         *initialized = true;
-    } else if !passed {
+    } else if !later_started {
         plan.start_init.push(index + 1);
     }
 }

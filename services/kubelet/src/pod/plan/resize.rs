@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 
 /// The condition of a resize that the node has not granted.
 pub(in crate::pod) const PENDING: &str = "PodResizePending";
-/// The condition of a resize that is granted but not yet in force.
+/// The condition of a resize that is granted but not yet applied.
 pub(in crate::pod) const IN_PROGRESS: &str = "PodResizeInProgress";
 
 /// What the runtime should enforce for a container.
@@ -19,16 +19,16 @@ pub(in crate::pod) fn target(pod: &Pod, container: &Container) -> Enforced {
 /// The resources, by name, in which a running container differs from its spec.
 pub(in crate::pod) fn outdated(pod: &Pod, container: &Container, run: &ContainerState) -> Vec<&'static str> {
     let Some(actual) = run.enforced.filter(|_| run.stage == Stage::Running) else { return Vec::new() };
-    let wanted = target(pod, container);
-    let cpu = (actual.cpu_shares, actual.cpu_quota) != (wanted.cpu_shares, wanted.cpu_quota);
-    let memory = actual.memory_limit != wanted.memory_limit;
+    let desired = target(pod, container);
+    let cpu = (actual.cpu_shares, actual.cpu_quota) != (desired.cpu_shares, desired.cpu_quota);
+    let memory = actual.memory_limit != desired.memory_limit;
     [("cpu", cpu), ("memory", memory)].into_iter().filter_map(|(name, differs)| differs.then_some(name)).collect()
 }
 
 /// Whether the container's `resizePolicy` demands a restart for what has changed.
 pub(in crate::pod) fn needs_restart(pod: &Pod, container: &Container, run: &ContainerState) -> bool {
     let mut restarting =
-        container.resize_policy.iter().flatten().filter(|one| one.restart_policy == "RestartContainer");
+        container.resize_policy.iter().flatten().filter(|policy| policy.restart_policy == "RestartContainer");
     restarting.any(|policy| outdated(pod, container, run).contains(&policy.resource_name.as_str()))
 }
 

@@ -23,10 +23,10 @@ pub fn restarts_after(container: &Container, spec: &PodSpec, exit_code: i32) -> 
 fn matching_rule(container: &Container, exit_code: i32) -> Option<&ContainerRestartRule> {
     container.restart_policy_rules.iter().flatten().find(|rule| {
         rule.exit_codes.as_ref().is_some_and(|codes| {
-            let listed = codes.values.as_deref().unwrap_or_default().contains(&exit_code);
+            let is_listed = codes.values.as_deref().unwrap_or_default().contains(&exit_code);
             match codes.operator.as_str() {
-                "In" => listed,
-                "NotIn" => !listed,
+                "In" => is_listed,
+                "NotIn" => !is_listed,
                 _ => false,
             }
         })
@@ -54,10 +54,10 @@ pub(in crate::pod) fn restart_all_trigger<'a>(pod: &Pod, state: &'a PodState) ->
 /// The IDs of the containers to remove for `RestartAllContainers`, oldest first.
 ///
 /// The trigger is last, so a reset that is interrupted is planned again.
-pub(super) fn to_remove(pod: &Pod, state: &PodState) -> Vec<String> {
+pub(super) fn containers_to_remove(pod: &Pod, state: &PodState) -> Vec<String> {
     let Some(trigger) = restart_all_trigger(pod, state) else { return Vec::new() };
-    let restarts = |run: &&ContainerState| init_and_regular(pod).any(|container| container.name == run.name);
-    let others = state.containers.iter().rev().filter(restarts).filter(|run| run.id != trigger.id);
+    let is_restartable = |run: &&ContainerState| init_and_regular(pod).any(|container| container.name == run.name);
+    let others = state.containers.iter().rev().filter(is_restartable).filter(|run| run.id != trigger.id);
     others.chain([trigger]).map(|run| run.id.clone()).collect()
 }
 

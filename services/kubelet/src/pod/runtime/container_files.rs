@@ -10,26 +10,26 @@ use k8s_openapi::api::core::v1::Pod;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-/// The longest file name.
+/// The maximum length of a file name.
 const MAX_NAME_LENGTH: usize = 255;
 const SUFFIX: &str = ".log";
 
 /// Links a log into the directory where log collectors look.
 pub(in crate::pod) fn link_log(links: &Path, pod: &Pod, container: &str, id: &str, log: &Path) -> std::io::Result<()> {
     std::fs::create_dir_all(links)?;
-    match std::os::unix::fs::symlink(log, link(links, pod, container, id)) {
+    match std::os::unix::fs::symlink(log, link_path(links, pod, container, id)) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }
 }
 
-fn link(links: &Path, pod: &Pod, container: &str, id: &str) -> PathBuf {
+fn link_path(links: &Path, pod: &Pod, container: &str, id: &str) -> PathBuf {
     let mut name = format!("{}_{}_{container}-{id}", view::name(pod), view::namespace(pod));
     name.truncate(name.floor_char_boundary(MAX_NAME_LENGTH - SUFFIX.len()));
     links.join(name + SUFFIX)
 }
 
-/// The directories of these files.
+/// The directories that hold a container's files.
 pub(in crate::pod) struct Directories<'a> {
     /// The directory of log links, if there is one.
     pub(in crate::pod) links: Option<&'a Path>,
@@ -40,12 +40,12 @@ pub(in crate::pod) struct Directories<'a> {
 }
 
 /// All files of one container.
-pub(in crate::pod) fn of_container(directories: &Directories<'_>, pod: &Pod, run: &ContainerState) -> Vec<PathBuf> {
+pub(in crate::pod) fn list(directories: &Directories<'_>, pod: &Pod, run: &ContainerState) -> Vec<PathBuf> {
     let log = Path::new(&run.log_path);
     let mut files = Vec::new();
-    files.extend(directories.links.map(|links| link(links, pod, &run.name, &run.id)));
+    files.extend(directories.links.map(|links| link_path(links, pod, &run.name, &run.id)));
     if log.starts_with(directories.logs) {
-        files.extend(log_rotation::set_aside(log));
+        files.extend(log_rotation::rotated_files(log));
         files.push(log.to_owned());
     }
     files.extend(termination::file(directories.pod, run));
@@ -66,18 +66,24 @@ pub(in crate::pod) fn remove(files: &[PathBuf]) {
 
 /// The links to the logs of one Pod.
 pub(in crate::pod) fn links_into(links: &Path, logs: &Path) -> Vec<PathBuf> {
-    all(links).into_iter().filter(|(_, target)| target.starts_with(logs)).map(|(link, _)| link).collect()
+    list_links(links).into_iter().filter(|(_, target)| target.starts_with(logs)).map(|(link, _)| link).collect()
 }
 
 /// Removes dangling links, left by Pods that were deleted while the kubelet was down. Must not run during log rotation,
 /// which briefly renames logs.
 pub(crate) fn sweep(links: &Path) {
-    let is_gone = |target: &Path| std::fs::metadata(target).is_err_and(|error| error.kind() == ErrorKind::NotFound);
-    remove(&all(links).into_iter().filter(|(_, target)| is_gone(target)).map(|(link, _)| link).collect::<Vec<_>>());
+    let is_missing = |target: &Path| std::fs::metadata(target).is_err_and(|error| error.kind() == ErrorKind::NotFound);
+    remove(
+        &list_links(links)
+            .into_iter()
+            .filter(|(_, target)| is_missing(target))
+            .map(|(link, _)| link)
+            .collect::<Vec<_>>(),
+    );
 }
 
 /// All links with their targets.
-fn all(links: &Path) -> Vec<(PathBuf, PathBuf)> {
+fn list_links(links: &Path) -> Vec<(PathBuf, PathBuf)> {
     let Ok(entries) = std::fs::read_dir(links) else { return Vec::new() };
     let paths = entries.flatten().map(|entry| entry.path());
     let logs = paths.filter(|path| path.extension().is_some_and(|extension| extension == "log"));
@@ -94,10 +100,10 @@ mod tests {
     }
 
     fn names(dir: &Path) -> Vec<String> {
-        let mut all: Vec<_> =
-            fs::read_dir(dir).unwrap().map(|one| one.unwrap().file_name().into_string().unwrap()).collect();
-        all.sort();
-        all
+        let mut names: Vec<_> =
+            fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
+        names.sort();
+        names
     }
 
     #[test]
@@ -120,7 +126,7 @@ mod tests {
             run.log_path = log.to_string_lossy().into_owned();
             run.mounts = vec![("/dev/termination-log".into(), message_file.to_string_lossy().into_owned())];
             if attempt == "0" {
-                remove(&of_container(&directories, &pod("a"), &run));
+                remove(&list(&directories, &pod("a"), &run));
             }
         }
         assert_eq!(names(&path("logs/n_a_u/c")), ["1.log", "1.log.20260101-000000"]);
@@ -130,7 +136,7 @@ mod tests {
         );
         // A log outside the Pod log directory does not belong to the kubelet.
         run.log_path = "/var/log/syslog".into();
-        assert!(!of_container(&directories, &pod("a"), &run).contains(&"/var/log/syslog".into()));
+        assert!(!list(&directories, &pod("a"), &run).contains(&"/var/log/syslog".into()));
     }
 
     #[test]
@@ -148,7 +154,7 @@ mod tests {
         assert_eq!(fs::read_to_string(links.join("a_n_c-id.log")).unwrap(), "x");
         remove(&links_into(&links, &dir.path().join("pods/a")));
         assert_eq!(names(&links), ["b_n_c-id.log"]);
-        // Another program's file, and a Pod that was removed without the kubelet noticing.
+        // Another process's file, and a Pod that was removed without the kubelet noticing.
         fs::write(links.join("mine.log"), "").unwrap();
         sweep(&links);
         assert_eq!(names(&links), ["b_n_c-id.log", "mine.log"]);
@@ -158,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn link_names_are_truncated_as_upstream() {
+    fn link_names_are_truncated_like_upstream() {
         let dir = tempfile::tempdir().unwrap();
         link_log(dir.path(), &pod(&"p".repeat(253)), "c", &"f".repeat(64), Path::new("/log")).unwrap();
         assert_eq!(names(dir.path()), [format!("{}{SUFFIX}", &format!("{}_n_c-", "p".repeat(253))[..251])]);

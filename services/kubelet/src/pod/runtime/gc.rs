@@ -12,11 +12,12 @@ use std::collections::{HashMap, HashSet};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
-/// The newest dead container of each name is retained for its logs and exit code, as is the predecessor of a running one.
-const KEEP: usize = 2;
+/// The newest dead container of each name is retained for its logs and exit code, as is the predecessor of a running
+/// one.
+const MAX_RETAINED_ATTEMPTS: usize = 2;
 
-/// Removes old attempts of containers with their files, and sandboxes that were replaced and hold nothing.
-pub(in crate::pod) async fn old_attempts(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
+/// Removes old attempts of containers with their files, and sandboxes that were replaced and are empty.
+pub(in crate::pod) async fn remove_old_attempts(host: &Host, pod: &Pod, state: &PodState) -> Result<()> {
     let (cri, dir) = (&host.cri, host.volumes.pod_dir(view::uid(pod)));
     let config = &host.config;
     let directories =
@@ -26,9 +27,9 @@ pub(in crate::pod) async fn old_attempts(host: &Host, pod: &Pod, state: &PodStat
     for run in &state.containers {
         let count = seen.entry(run.name.as_str()).or_default();
         *count += 1;
-        if *count > KEEP && matches!(run.stage, Stage::Exited | Stage::Created) {
+        if *count > MAX_RETAINED_ATTEMPTS && matches!(run.stage, Stage::Exited | Stage::Created) {
             ignore_missing(cri.remove_container(&run.id).await)?;
-            let files = container_files::of_container(&directories, pod, run);
+            let files = container_files::list(&directories, pod, run);
             let removed = tokio::task::spawn_blocking(move || container_files::remove(&files)).await;
             removed.map_err(|error| Error::Pod(format!("failed to remove a container's files: {error}")))?;
         } else {

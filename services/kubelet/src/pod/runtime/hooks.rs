@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, LifecycleHandler};
 use std::time::Duration;
 
 /// The response may take as long as an exec hook; only connecting is limited.
-const CONNECT: Duration = Duration::from_secs(30);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs a hook to completion.
 pub(in crate::pod) async fn run(
@@ -36,8 +36,8 @@ pub(in crate::pod) async fn run(
         };
     }
     if let Some(get) = &handler.http_get {
-        let target = http::Target::of(get, container, ip).map_err(|error| error.to_string())?;
-        return http::get(&target, CONNECT).await;
+        let target = http::Target::from_action(get, container, ip).map_err(|error| error.to_string())?;
+        return http::get(&target, CONNECT_TIMEOUT).await;
     }
     if let Some(sleep) = &handler.sleep {
         tokio::time::sleep(Duration::from_secs(sleep.seconds.max(0).unsigned_abs())).await;
@@ -47,7 +47,7 @@ pub(in crate::pod) async fn run(
         let host = tcp.host.clone().filter(|host| !host.is_empty()).unwrap_or_else(|| ip.to_owned());
         let port = crate::probe::port(&tcp.port, container).map_err(|error| error.to_string())?;
         let check = Check::Tcp(host, port);
-        return check.run(cri, container_id, CONNECT).await.map_err(|failure| format!("{failure:?}"));
+        return check.run(cri, container_id, CONNECT_TIMEOUT).await.map_err(|failure| format!("{failure:?}"));
     }
     Err(format!("invalid handler: {handler:?}"))
 }

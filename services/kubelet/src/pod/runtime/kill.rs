@@ -42,9 +42,9 @@ async fn pre_stop(
     reason: KillReason,
     grace_override: Option<i64>,
 ) -> GracePeriod {
-    let spec = spec_of(pod, run);
+    let spec = container_spec(pod, run);
     let started = Instant::now();
-    let grace = grace_override.unwrap_or_else(|| grace_of(pod, &spec, run, reason));
+    let grace = grace_override.unwrap_or_else(|| grace_seconds(pod, &spec, run, reason));
     let message = message.unwrap_or_else(|| format!("Stopping container {}", run.name));
     host.api.events.pod(pod, Some(&run.name), false, "Killing", message);
     let pre_stop = spec.lifecycle.as_ref().and_then(|lifecycle| lifecycle.pre_stop.as_ref());
@@ -72,7 +72,7 @@ async fn terminate(host: &Host, run: &ContainerState, grace: GracePeriod) -> Res
 }
 
 /// The container's spec, or the part that its annotations preserve if the Pod is no longer known.
-fn spec_of(pod: &Pod, run: &ContainerState) -> Container {
+fn container_spec(pod: &Pod, run: &ContainerState) -> Container {
     view::container(pod, &run.name).map_or_else(
         || Container {
             name: run.name.clone(),
@@ -88,7 +88,7 @@ fn spec_of(pod: &Pod, run: &ContainerState) -> Container {
     )
 }
 
-fn grace_of(pod: &Pod, spec: &Container, run: &ContainerState, reason: KillReason) -> i64 {
+fn grace_seconds(pod: &Pod, spec: &Container, run: &ContainerState, reason: KillReason) -> i64 {
     if let Some(seconds) = pod.metadata.deletion_grace_period_seconds {
         return seconds;
     }
@@ -118,19 +118,19 @@ pub(in crate::pod) async fn pod(host: &Host, pod: &Pod, state: &PodState, grace_
         state.alive().partition(|run| sidecar_names.contains(&run.name.as_str()));
     let stop_others =
         join_all(others.iter().map(|run| container(host, pod, run, &ip, None, KillReason::Other, grace_override)));
-    let mut turn = stop_others.map(|stopped| stopped.into_iter().find_map(Result::err)).boxed();
+    let mut previous_stops = stop_others.map(|stopped| stopped.into_iter().find_map(Result::err)).boxed();
     for name in sidecar_names.iter().rev() {
         for run in sidecars.iter().filter(|run| run.name == *name) {
             let hook = pre_stop(host, pod, run, &ip, None, KillReason::Other, grace_override);
             let stop = async move {
-                let (failed, grace) = tokio::join!(turn, hook);
-                failed.or(terminate(host, run, grace).await.err())
+                let (first_error, grace) = tokio::join!(previous_stops, hook);
+                first_error.or(terminate(host, run, grace).await.err())
             };
-            turn = stop.boxed();
+            previous_stops = stop.boxed();
         }
     }
-    let failed = turn.await;
-    if let Some(error) = failed {
+    let first_error = previous_stops.await;
+    if let Some(error) = first_error {
         host.api.events.pod(pod, None, true, "FailedKillPod", format!("error killing pod: {error}"));
         return Err(error);
     }

@@ -29,13 +29,13 @@ impl Resizer {
 
         // A container cannot exceed its Pod, so the Pod's cgroup grows first and shrinks last.
         let current = read_usage(host, pod, None).await?;
-        set_pod_limits(host, pod, widest(limits, current.as_ref())).await?;
+        set_pod_limits(host, pod, max_limits(limits, current.as_ref())).await?;
         for (container, run) in &in_place {
-            let mut wanted = resources::container_limits(pod, container, host.machine.memory);
-            host.cgroups.complete(&mut wanted);
+            let mut desired = resources::container_limits(pod, container, host.machine.memory);
+            host.cgroups.apply_node_settings(&mut desired);
             let usage = read_usage(host, pod, Some(run.id.clone())).await?;
-            check_memory(&format!("container \"{}\"", container.name), wanted.memory_limit_in_bytes, usage.as_ref())?;
-            host.cri.update_container_resources(&run.id, wanted).await?;
+            check_memory(&format!("container \"{}\"", container.name), desired.memory_limit_in_bytes, usage.as_ref())?;
+            host.cri.update_container_resources(&run.id, desired).await?;
         }
         if restarting.is_empty() {
             check_memory("pod", limits.memory.unwrap_or_default(), current.as_ref())?;
@@ -64,17 +64,17 @@ async fn set_pod_limits(host: &Arc<Host>, pod: &Arc<Pod>, limits: PodLimits) -> 
     blocking::run(move || host.cgroups.set_limits(&pod, &limits)).await
 }
 
-/// Limits that admit both the wanted and the current ones.
-fn widest(wanted: PodLimits, current: Option<&Usage>) -> PodLimits {
-    let larger = |wanted: Option<i64>, current: Option<u64>| Some(wanted?.max(i64::try_from(current?).ok()?));
+/// The larger of the desired and the current limits.
+fn max_limits(desired: PodLimits, current: Option<&Usage>) -> PodLimits {
+    let larger = |desired: Option<i64>, current: Option<u64>| Some(desired?.max(i64::try_from(current?).ok()?));
     PodLimits {
-        shares: wanted.shares,
-        quota: larger(wanted.quota, current.and_then(|usage| Some(usage.cpu?.quota?.quota_micros))),
-        memory: larger(wanted.memory, current.and_then(|usage| usage.memory?.limit)),
+        shares: desired.shares,
+        quota: larger(desired.quota, current.and_then(|usage| Some(usage.cpu?.quota?.quota_micros))),
+        memory: larger(desired.memory, current.and_then(|usage| usage.memory?.limit)),
     }
 }
 
-/// Lowering a limit below the usage would have processes killed. A limit of 0 is none.
+/// Lowering a limit below the usage would get processes OOM-killed. A limit of 0 means unlimited.
 fn check_memory(subject: &str, limit: i64, usage: Option<&Usage>) -> Result<()> {
     let Some(memory) = usage.and_then(|usage| usage.memory) else { return Ok(()) };
     let (limit, used) = (limit.unsigned_abs(), memory.usage.unwrap_or(memory.working_set));
@@ -106,8 +106,8 @@ mod tests {
 
     #[test]
     fn the_pod_grows_before_its_containers_and_shrinks_after_them() {
-        let memory = |wanted, current| {
-            widest(PodLimits { memory: Some(wanted), ..PodLimits::default() }, Some(&usage(0, current))).memory
+        let memory = |desired, current| {
+            max_limits(PodLimits { memory: Some(desired), ..PodLimits::default() }, Some(&usage(0, current))).memory
         };
         assert_eq!([memory(200, Some(100)), memory(50, Some(100)), memory(50, None)], [Some(200), Some(100), None]);
     }

@@ -37,7 +37,7 @@ fn obsolete_files(host: &Host, pod: &Pod, state: &PodState, run: &ContainerState
     let (config, dir) = (&host.config, host.volumes.pod_dir(view::uid(pod)));
     let directories =
         Directories { links: config.container_log_links.as_deref(), logs: &config.pod_log_dir, pod: &dir };
-    let mut files = container_files::of_container(&directories, pod, run);
+    let mut files = container_files::list(&directories, pod, run);
     if state.latest(&run.name) == Some(run) {
         files.retain(|file| file.as_os_str() != run.log_path.as_str());
     }

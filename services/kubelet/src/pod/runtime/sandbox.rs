@@ -24,7 +24,7 @@ impl Sandbox {
 
 /// Creates a sandbox. A failure is also recorded as an event.
 pub(in crate::pod) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Result<Sandbox> {
-    if let Some((reason, message)) = obstacle(host, pod) {
+    if let Some((reason, message)) = blocking_reason(host, pod) {
         host.api.events.pod(pod, None, true, reason, message.clone());
         return Err(Error::Pod(message));
     }
@@ -44,7 +44,7 @@ pub(in crate::pod) async fn create(host: &Host, pod: &Pod, attempt: u32) -> Resu
 }
 
 /// The reason and message of the event, if the Pod cannot get a sandbox yet.
-fn obstacle(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
+fn blocking_reason(host: &Host, pod: &Pod) -> Option<(&'static str, String)> {
     if let Some(reason) = sandbox::unsupported_claim(pod) {
         return Some(("FailedPrepareDynamicResources", format!("Failed to prepare dynamic resources: {reason}")));
     }
@@ -66,15 +66,15 @@ pub(in crate::pod) async fn config(host: &Host, pod: &Pod, attempt: u32) -> Resu
     let settings = sandbox::NodeSettings {
         log_directory: container::log_directory(&host.config.pod_log_dir, pod),
         cgroup_parent: host.cgroups.parent_of(pod),
-        dns: host.resolver.of_pod(pod)?,
+        dns: host.resolver.pod_config(pod)?,
         hostname,
         domain,
-        user_namespace: users(host, pod).await?,
+        user_namespace: pod_user_namespace(host, pod).await?,
     };
     sandbox::config(pod, attempt, &settings)
 }
 
-async fn users(host: &Host, pod: &Pod) -> Result<Option<pb::UserNamespace>> {
+async fn pod_user_namespace(host: &Host, pod: &Pod) -> Result<Option<pb::UserNamespace>> {
     if !view::has_user_namespace(pod) {
         return Ok(None);
     }

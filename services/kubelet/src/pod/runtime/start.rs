@@ -19,13 +19,13 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use trireme_proto::runtime::v1 as pb;
 
-const RETRY: Duration = Duration::from_secs(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
 
 /// The images that a container needs.
 struct Images {
-    own: pb::Image,
+    main: pb::Image,
     /// The reference and the ID of each image volume.
-    mounted: Vec<(String, String)>,
+    image_mounts: Vec<(String, String)>,
 }
 
 /// Starts a container. An error becomes its waiting state. `starting` is locked while the runtime starts it.
@@ -47,7 +47,7 @@ pub(in crate::pod) async fn start(
         Some(latest) => latest.annotated.restart_count + 1,
         None => container::restart_count_from_logs(&logs),
     };
-    let config = build(host, pod, (role, container), sandbox, state, volumes, &images, restart_count).await;
+    let config = build_config(host, pod, (role, container), sandbox, state, volumes, &images, restart_count).await;
     let config = config.map_err(|error| start_error(host, pod, container, "CreateContainerConfigError", &error))?;
     std::fs::create_dir_all(&logs)
         .map_err(|error| Error::io("create", &logs, error))
@@ -59,12 +59,12 @@ pub(in crate::pod) async fn start(
         .map_err(|error| start_error(host, pod, container, "CreateContainerError", &error))?;
     let event = |reason, message: &str| host.api.events.pod(pod, Some(&container.name), false, reason, message.into());
     event("Created", "Container created");
-    let uninterrupted = starting.lock().await;
+    let start_guard = starting.lock().await;
     host.cri
         .start_container(&id)
         .await
         .map_err(|error| start_error(host, pod, container, "RunContainerError", &error))?;
-    drop(uninterrupted);
+    drop(start_guard);
     event("Started", "Container started");
     if let Some(links) = &host.config.container_log_links {
         let log = log_root.join(container::log_path(&container.name, restart_count));
@@ -82,29 +82,29 @@ async fn pull_images(
     sandbox: &Sandbox,
     pulls: &mut Pulls,
 ) -> Result<Images, StartError> {
-    let report = |error: &StartError| failed(host, pod, container, &error.failure.reason);
-    let mut mounted = Vec::new();
-    for volume in image_volumes::to_pull(pod, container) {
+    let report = |error: &StartError| record_failure(host, pod, container, &error.failure.reason);
+    let mut image_mounts = Vec::new();
+    for volume in image_volumes::images_to_pull(pod, container) {
         image_volumes::check_runtime(host.cri.identity())
             .map_err(|error| start_error(host, pod, container, "CreateContainerConfigError", &error))?;
         let image = host.puller.ensure(pod, &volume, &sandbox.config, pulls).await.inspect_err(report)?;
-        mounted.push((volume.image.unwrap_or_default(), image.id));
+        image_mounts.push((volume.image.unwrap_or_default(), image.id));
     }
-    let own = host.puller.ensure(pod, container, &sandbox.config, pulls).await.inspect_err(report)?;
-    Ok(Images { own, mounted })
+    let main = host.puller.ensure(pod, container, &sandbox.config, pulls).await.inspect_err(report)?;
+    Ok(Images { main, image_mounts })
 }
 
-fn failed(host: &Host, pod: &Pod, container: &Container, reason: &str) {
+fn record_failure(host: &Host, pod: &Pod, container: &Container, reason: &str) {
     host.api.events.pod(pod, Some(&container.name), true, "Failed", format!("Error: {reason}"));
 }
 
 fn start_error(host: &Host, pod: &Pod, container: &Container, reason: &str, error: &Error) -> StartError {
-    failed(host, pod, container, &error.to_string());
-    StartError { failure: StartFailure { reason: reason.into(), message: error.to_string() }, retry: RETRY }
+    record_failure(host, pod, container, &error.to_string());
+    StartError { failure: StartFailure { reason: reason.into(), message: error.to_string() }, retry: RETRY_DELAY }
 }
 
 #[allow(clippy::too_many_arguments, reason = "the inputs of a container config, with a single caller")]
-async fn build(
+async fn build_config(
     host: &Host,
     pod: &Pod,
     (role, container): (Role, &Container),
@@ -114,7 +114,7 @@ async fn build(
     images: &Images,
     restart_count: u32,
 ) -> Result<pb::ContainerConfig, Error> {
-    let downward_values = host.surroundings(&sandbox.ips);
+    let downward_values = host.downward_values(&sandbox.ips);
     let services = host.services().await;
     let env = env::make_with_volumes(pod, container, &downward_values, &*host.api.objects, &services, volumes).await?;
     let mut mounts = {
@@ -122,19 +122,23 @@ async fn build(
         let (pod, container, volumes, env) = (pod.clone(), container.clone(), volumes.clone(), env.clone());
         blocking::run(move || root.mounts(&pod, &container, &volumes, &env)).await?
     };
-    for (reference, id) in &images.mounted {
+    for (reference, id) in &images.image_mounts {
         image_volumes::resolve(&mut mounts, reference, id);
     }
     let handler = crate::pod::spec::sandbox::handler(host, pod).await?;
-    security::read_only_below(container, &mut mounts, host.features.borrow().read_only_below.contains(&handler))?;
-    let target = (role == Role::Ephemeral).then(|| target_of(pod, container, state)).flatten();
-    let image_user = ImageUser::of(Some(&images.own));
+    security::apply_recursive_read_only(
+        container,
+        &mut mounts,
+        host.features.borrow().read_only_below.contains(&handler),
+    )?;
+    let target = (role == Role::Ephemeral).then(|| target_container_id(pod, container, state)).flatten();
+    let image_user = ImageUser::from_image(Some(&images.main));
     let mut config = container::config(
         pod,
         container,
         Parts {
             restart_count,
-            image_ref: &images.own.id,
+            image_ref: &images.main.id,
             image_user: &image_user,
             env: &env,
             mounts,
@@ -147,7 +151,7 @@ async fn build(
     )?;
     config.devices = crate::volumes::devices(container, volumes)?;
     if let Some(resources) = config.linux.as_mut().and_then(|linux| linux.resources.as_mut()) {
-        host.cgroups.complete(resources);
+        host.cgroups.apply_node_settings(resources);
     }
     if let Some(context) = config.linux.as_mut().and_then(|linux| linux.security_context.as_mut()) {
         context.supplemental_groups.extend(volumes.values().filter_map(|volume| volume.claimed.as_ref()?.gid));
@@ -156,9 +160,9 @@ async fn build(
 }
 
 /// The running container whose PID namespace an ephemeral container joins.
-fn target_of(pod: &Pod, container: &Container, state: &PodState) -> Option<String> {
-    let all = view::spec(pod).ephemeral_containers.as_deref().unwrap_or_default();
-    let target = all.iter().find(|one| one.name == container.name)?.target_container_name.as_deref()?;
+fn target_container_id(pod: &Pod, container: &Container, state: &PodState) -> Option<String> {
+    let ephemeral = view::spec(pod).ephemeral_containers.as_deref().unwrap_or_default();
+    let target = ephemeral.iter().find(|c| c.name == container.name)?.target_container_name.as_deref()?;
     state.latest(target).filter(|run| run.stage == Stage::Running).map(|run| run.id.clone())
 }
 
@@ -183,10 +187,10 @@ async fn post_start(
         stage: Stage::Running,
         ..ContainerState::default()
     };
-    let why = Some("FailedPostStartHook".to_owned());
-    if let Err(error) = kill::container(host, pod, &run, ip, why, KillReason::Other, None).await {
+    let kill_message = Some("FailedPostStartHook".to_owned());
+    if let Err(error) = kill::container(host, pod, &run, ip, kill_message, KillReason::Other, None).await {
         tracing::warn!(%error, container = container.name, "failed to stop container after its postStart hook failed");
     }
     let failure = StartFailure { reason: "PostStartHookError".into(), message };
-    Err(StartError { failure, retry: RETRY })
+    Err(StartError { failure, retry: RETRY_DELAY })
 }

@@ -10,10 +10,10 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use std::path::{Path, PathBuf};
 use trireme_proto::runtime::v1 as pb;
 
-/// The inputs of a container's config, besides the Pod.
+/// The inputs of a container's config, other than the Pod.
 #[derive(Debug)]
 pub struct Parts<'a> {
-    /// How often it was restarted.
+    /// The container's restart count.
     pub restart_count: u32,
     /// The image as the runtime resolved it.
     pub image_ref: &'a str,
@@ -37,7 +37,8 @@ pub struct Parts<'a> {
 
 /// Builds the config of a container, and creates the file for its termination message.
 pub fn config(pod: &Pod, container: &Container, parts: Parts<'_>) -> Result<pb::ContainerConfig> {
-    let mut context = security::context_in(pod, container, parts.image_user, parts.root_dir, parts.user_namespace)?;
+    let mut context =
+        security::context_with_userns(pod, container, parts.image_user, parts.root_dir, parts.user_namespace)?;
     if let (Some(target), Some(options)) = (parts.target, context.namespace_options.as_mut())
         && options.pid() == pb::NamespaceMode::Container
     {
@@ -46,11 +47,11 @@ pub fn config(pod: &Pod, container: &Container, parts: Parts<'_>) -> Result<pb::
     }
     let mut mounts = parts.mounts;
     mounts.extend(termination_log(container, parts.pod_dir)?);
-    if let Some(users) = parts.user_namespace {
+    if let Some(userns) = parts.user_namespace {
         // With ID-mapped mounts, files keep their owners on disk whichever range the Pod gets.
         for mount in &mut mounts {
-            mount.uid_mappings.clone_from(&users.uids);
-            mount.gid_mappings.clone_from(&users.gids);
+            mount.uid_mappings.clone_from(&userns.uids);
+            mount.gid_mappings.clone_from(&userns.gids);
         }
     }
     let stop_signal = container

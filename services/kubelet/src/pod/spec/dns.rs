@@ -24,21 +24,21 @@ const MAX_SEARCH_CHARS: usize = 2048;
 
 impl Resolver {
     /// The resolv.conf of a Pod.
-    pub fn of_pod(&self, pod: &Pod) -> Result<DnsConfig> {
+    pub fn pod_config(&self, pod: &Pod) -> Result<DnsConfig> {
         let host_network = view::host_network(pod);
         let mut config = match spec(pod).dns_policy.as_deref() {
             Some("None") => DnsConfig::default(),
-            Some("Default") => self.of_node()?,
-            Some("ClusterFirst") | None if host_network => self.of_node()?,
-            _ if self.cluster_dns.is_empty() => self.of_node()?,
-            _ => self.of_cluster(view::namespace(pod))?,
+            Some("Default") => self.node_config()?,
+            Some("ClusterFirst") | None if host_network => self.node_config()?,
+            _ if self.cluster_dns.is_empty() => self.node_config()?,
+            _ => self.cluster_config(view::namespace(pod))?,
         };
-        if let Some(own) = &spec(pod).dns_config {
-            extend_unique(&mut config.servers, own.nameservers.iter().flatten().cloned());
-            extend_unique(&mut config.searches, own.searches.iter().flatten().cloned());
-            for option in own.options.iter().flatten() {
+        if let Some(overrides) = &spec(pod).dns_config {
+            extend_unique(&mut config.servers, overrides.nameservers.iter().flatten().cloned());
+            extend_unique(&mut config.searches, overrides.searches.iter().flatten().cloned());
+            for option in overrides.options.iter().flatten() {
                 let name = option.name.clone().unwrap_or_default();
-                config.options.retain(|known| known.split(':').next() != Some(name.as_str()));
+                config.options.retain(|existing| existing.split(':').next() != Some(name.as_str()));
                 config.options.push(match option.value.as_deref().filter(|value| !value.is_empty()) {
                     Some(value) => format!("{name}:{value}"),
                     None => name,
@@ -54,17 +54,17 @@ impl Resolver {
         Ok(config)
     }
 
-    fn of_cluster(&self, namespace: &str) -> Result<DnsConfig> {
+    fn cluster_config(&self, namespace: &str) -> Result<DnsConfig> {
         let domain = &self.cluster_domain;
         let mut searches = Vec::new();
         if !domain.is_empty() {
             searches = vec![format!("{namespace}.svc.{domain}"), format!("svc.{domain}"), domain.clone()];
         }
-        extend_unique(&mut searches, self.of_node()?.searches);
+        extend_unique(&mut searches, self.node_config()?.searches);
         Ok(DnsConfig { servers: self.cluster_dns.clone(), searches, options: vec!["ndots:5".into()] })
     }
 
-    fn of_node(&self) -> Result<DnsConfig> {
+    fn node_config(&self) -> Result<DnsConfig> {
         if self.resolv_conf.as_os_str().is_empty() {
             return Ok(DnsConfig::default());
         }
@@ -109,8 +109,8 @@ fn truncate(name: &str) -> String {
     name.chars().take(63).collect::<String>().trim_end_matches(['-', '.']).to_owned()
 }
 
-fn extend_unique(list: &mut Vec<String>, more: impl IntoIterator<Item = String>) {
-    for item in more {
+fn extend_unique(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) {
+    for item in items {
         if !list.contains(&item) {
             list.push(item);
         }
@@ -120,14 +120,14 @@ fn extend_unique(list: &mut Vec<String>, more: impl IntoIterator<Item = String>)
 fn parse(text: &str) -> DnsConfig {
     let mut config = DnsConfig::default();
     for line in text.lines().map(str::trim).filter(|line| !line.starts_with('#')) {
-        let mut words = line.split_whitespace();
-        match words.next() {
-            Some("nameserver") => config.servers.extend(words.next().map(str::to_owned)),
+        let mut fields = line.split_whitespace();
+        match fields.next() {
+            Some("nameserver") => config.servers.extend(fields.next().map(str::to_owned)),
             Some("search") => {
                 config.searches =
-                    words.filter(|word| *word != ".").map(|word| word.trim_end_matches('.').to_owned()).collect();
+                    fields.filter(|field| *field != ".").map(|field| field.trim_end_matches('.').to_owned()).collect();
             }
-            Some("options") => extend_unique(&mut config.options, words.map(str::to_owned)),
+            Some("options") => extend_unique(&mut config.options, fields.map(str::to_owned)),
             _ => {}
         }
     }
@@ -137,8 +137,9 @@ fn parse(text: &str) -> DnsConfig {
 /// Writes the /etc/hosts that the containers of a Pod share.
 pub fn write_hosts(path: &Path, pod: &Pod, ips: &[String], hostname: &str, domain: &str) -> Result<()> {
     let mut text = if view::host_network(pod) {
-        let own = std::fs::read_to_string("/etc/hosts").map_err(|error| Error::io("read", "/etc/hosts", error))?;
-        format!("# Kubernetes-managed hosts file (host network).\n{own}")
+        let node_hosts =
+            std::fs::read_to_string("/etc/hosts").map_err(|error| Error::io("read", "/etc/hosts", error))?;
+        format!("# Kubernetes-managed hosts file (host network).\n{node_hosts}")
     } else {
         let mut text = "# Kubernetes-managed hosts file.\n127.0.0.1\tlocalhost\n\
             ::1\tlocalhost ip6-localhost ip6-loopback\nfe00::0\tip6-localnet\nfe00::0\tip6-mcastprefix\n\
@@ -162,6 +163,16 @@ pub fn write_hosts(path: &Path, pod: &Pod, ips: &[String], hostname: &str, domai
     std::fs::write(path, text).map_err(|error| Error::io("write", path, error))
 }
 
+// === Deprecated aliases ===
+
+impl Resolver {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `pod_config`")]
+    pub fn of_pod(&self, pod: &Pod) -> Result<DnsConfig> {
+        self.pod_config(pod)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -175,13 +186,13 @@ mod tests {
     }
 
     #[test]
-    fn policies() {
+    fn dns_policies() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("resolv.conf");
         std::fs::write(&file, "# x\nnameserver 1.1.1.1\nsearch a.example. b.example\noptions edns0\n").unwrap();
         let resolver = resolver(file);
         let cluster =
-            resolver.of_pod(&pod(serde_json::json!({"dnsPolicy": "ClusterFirst", "containers": []}))).unwrap();
+            resolver.pod_config(&pod(serde_json::json!({"dnsPolicy": "ClusterFirst", "containers": []}))).unwrap();
         assert_eq!(cluster.servers, ["10.96.0.10"]);
         assert_eq!(
             cluster.searches,
@@ -189,10 +200,10 @@ mod tests {
         );
         assert_eq!(cluster.options, ["ndots:5"]);
         let host = serde_json::json!({"dnsPolicy": "ClusterFirst", "hostNetwork": true, "containers": []});
-        assert_eq!(resolver.of_pod(&pod(host)).unwrap().servers, ["1.1.1.1"]);
+        assert_eq!(resolver.pod_config(&pod(host)).unwrap().servers, ["1.1.1.1"]);
         let none = serde_json::json!({"dnsPolicy": "None", "containers": [], "dnsConfig":
             {"nameservers": ["9.9.9.9"], "options": [{"name": "ndots", "value": "2"}, {"name": "debug"}]}});
-        let none = resolver.of_pod(&pod(none)).unwrap();
+        let none = resolver.pod_config(&pod(none)).unwrap();
         assert_eq!(
             (none.servers, none.options),
             (vec!["9.9.9.9".to_owned()], vec!["ndots:2".to_owned(), "debug".to_owned()])
@@ -202,11 +213,11 @@ mod tests {
     #[test]
     fn host_names() {
         let resolver = resolver(PathBuf::new());
-        let named = pod(serde_json::json!({"hostname": "h", "subdomain": "s", "containers": []}));
-        assert_eq!(resolver.hostname(&named).unwrap(), ("h".into(), "s.ns.svc.cluster.local".into()));
+        let custom = pod(serde_json::json!({"hostname": "h", "subdomain": "s", "containers": []}));
+        assert_eq!(resolver.hostname(&custom).unwrap(), ("h".into(), "s.ns.svc.cluster.local".into()));
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("hosts");
-        write_hosts(&file, &named, &["10.0.0.1".into()], "h", "s.ns.svc.cluster.local").unwrap();
+        write_hosts(&file, &custom, &["10.0.0.1".into()], "h", "s.ns.svc.cluster.local").unwrap();
         assert!(std::fs::read_to_string(&file).unwrap().ends_with("10.0.0.1\th.s.ns.svc.cluster.local\th\n"));
     }
 }

@@ -1,7 +1,7 @@
 //! The downward API: fields of a Pod and resources of its containers, as text.
 
 use crate::error::{Error, Result};
-use crate::pod::resources::{milli, whole};
+use crate::pod::resources::{milli, whole_units};
 use crate::pod::view::{self, spec};
 use k8s_openapi::api::core::v1::{Container, ObjectFieldSelector, Pod, ResourceFieldSelector, ResourceRequirements};
 use std::collections::BTreeMap;
@@ -10,7 +10,7 @@ use trireme_machinery::quantity::Quantity;
 
 /// The values of the downward API that are not in the Pod's spec.
 #[derive(Debug, Clone, Default)]
-pub struct Surroundings {
+pub struct DownwardValues {
     /// Addresses of the node.
     pub node_ips: Vec<String>,
     /// Addresses of the Pod, once it has any.
@@ -24,25 +24,25 @@ pub struct Surroundings {
 }
 
 /// A field by its path.
-pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &Surroundings) -> Result<String> {
+pub fn field(pod: &Pod, selector: &ObjectFieldSelector, downward_values: &DownwardValues) -> Result<String> {
     let meta = &pod.metadata;
     let path = selector.field_path.as_str();
-    let keyed = |map: Option<&BTreeMap<String, String>>, key: &str| {
+    let lookup = |map: Option<&BTreeMap<String, String>>, key: &str| {
         Ok(map.and_then(|map| map.get(key)).cloned().unwrap_or_default())
     };
     if let Some(key) = subscript(path, "metadata.labels") {
-        return keyed(meta.labels.as_ref(), key);
+        return lookup(meta.labels.as_ref(), key);
     }
     if let Some(key) = subscript(path, "metadata.annotations") {
-        return keyed(meta.annotations.as_ref(), key);
+        return lookup(meta.annotations.as_ref(), key);
     }
     let owned = |text: Option<&str>| Ok(text.unwrap_or_default().to_owned());
     match path {
         "metadata.name" => owned(meta.name.as_deref()),
         "metadata.namespace" => owned(meta.namespace.as_deref()),
         "metadata.uid" => owned(meta.uid.as_deref()),
-        "metadata.labels" => Ok(lines(meta.labels.as_ref())),
-        "metadata.annotations" => Ok(lines(meta.annotations.as_ref())),
+        "metadata.labels" => Ok(format_map(meta.labels.as_ref())),
+        "metadata.annotations" => Ok(format_map(meta.annotations.as_ref())),
         "spec.nodeName" => owned(spec(pod).node_name.as_deref()),
         "spec.serviceAccountName" => owned(spec(pod).service_account_name.as_deref()),
         "status.hostIP" => owned(downward_values.node_ips.first().map(String::as_str)),
@@ -57,8 +57,8 @@ fn subscript<'a>(path: &'a str, field: &str) -> Option<&'a str> {
     path.strip_prefix(field)?.strip_prefix("['")?.strip_suffix("']")
 }
 
-/// `key="value"` lines, sorted, quoted as Go quotes.
-fn lines(map: Option<&BTreeMap<String, String>>) -> String {
+/// Formats sorted `key="value"` lines, with values quoted like Go's `%q`.
+fn format_map(map: Option<&BTreeMap<String, String>>) -> String {
     let lines: Vec<String> = map.into_iter().flatten().map(|(key, value)| format!("{key}={}", quote(value))).collect();
     lines.join("\n")
 }
@@ -68,11 +68,11 @@ pub fn resource(
     pod: &Pod,
     container: &Container,
     selector: &ResourceFieldSelector,
-    downward_values: &Surroundings,
+    downward_values: &DownwardValues,
 ) -> Result<String> {
-    let named = selector.container_name.as_deref().filter(|name| !name.is_empty());
+    let container_name = selector.container_name.as_deref().filter(|name| !name.is_empty());
     let found;
-    let container = match named {
+    let container = match container_name {
         Some(name) => {
             found = view::container(pod, name).ok_or_else(|| Error::Pod(format!("container {name} not found")))?.1;
             &found
@@ -84,31 +84,31 @@ pub fn resource(
     let (limits, requests) = (resources.limits.as_ref(), resources.requests.as_ref());
     let divisor = divisor(selector)?;
     let cpu = |milli: i64| {
-        let by = divisor.milli_value().max(1);
-        milli.div_euclid(by) + i64::from(milli.rem_euclid(by) != 0)
+        let unit = divisor.milli_value().max(1);
+        milli.div_euclid(unit) + i64::from(milli.rem_euclid(unit) != 0)
     };
     let bytes = |value: i64| {
-        let by = divisor.value().max(1);
-        value.div_euclid(by) + i64::from(value.rem_euclid(by) != 0)
+        let unit = divisor.value().max(1);
+        value.div_euclid(unit) + i64::from(value.rem_euclid(unit) != 0)
     };
     let positive = |value: Option<i64>| value.filter(|value| *value > 0);
     let pod_limits = spec(pod).resources.as_ref().and_then(|resources| resources.limits.as_ref());
     let cpu_limit = positive(milli(limits, "cpu")).or(positive(milli(pod_limits, "cpu")));
-    let memory_limit = positive(whole(limits, "memory")).or(positive(whole(pod_limits, "memory")));
+    let memory_limit = positive(whole_units(limits, "memory")).or(positive(whole_units(pod_limits, "memory")));
     let value = match selector.resource.as_str() {
         "limits.cpu" => cpu(cpu_limit.unwrap_or(downward_values.node_milli_cpu)),
         "limits.memory" => bytes(memory_limit.unwrap_or(downward_values.node_memory)),
         "limits.ephemeral-storage" => {
-            bytes(positive(whole(limits, "ephemeral-storage")).unwrap_or(downward_values.node_storage))
+            bytes(positive(whole_units(limits, "ephemeral-storage")).unwrap_or(downward_values.node_storage))
         }
         "requests.cpu" => cpu(milli(requests, "cpu").unwrap_or_default()),
-        "requests.memory" => bytes(whole(requests, "memory").unwrap_or_default()),
-        "requests.ephemeral-storage" => bytes(whole(requests, "ephemeral-storage").unwrap_or_default()),
+        "requests.memory" => bytes(whole_units(requests, "memory").unwrap_or_default()),
+        "requests.ephemeral-storage" => bytes(whole_units(requests, "ephemeral-storage").unwrap_or_default()),
         other => {
             if let Some(name) = other.strip_prefix("limits.").filter(|name| name.starts_with("hugepages-")) {
-                bytes(whole(limits, name).unwrap_or_default())
+                bytes(whole_units(limits, name).unwrap_or_default())
             } else if let Some(name) = other.strip_prefix("requests.").filter(|name| name.starts_with("hugepages-")) {
-                bytes(whole(requests, name).unwrap_or_default())
+                bytes(whole_units(requests, name).unwrap_or_default())
             } else {
                 return Err(Error::Pod(format!("unsupported container resource : {other}")));
             }
@@ -120,12 +120,18 @@ pub fn resource(
 /// A divisor of 0 means 1: Go clients serialise an unset divisor as `"0"`.
 fn divisor(selector: &ResourceFieldSelector) -> Result<Quantity> {
     let parse = |text: &str| Quantity::parse(text).map_err(|error| Error::Pod(format!("divisor {text}: {error}")));
-    let given = selector.divisor.as_ref().map(|divisor| divisor.0.as_str()).filter(|text| !text.is_empty());
-    match given.map(parse).transpose()? {
+    let text = selector.divisor.as_ref().map(|divisor| divisor.0.as_str()).filter(|text| !text.is_empty());
+    match text.map(parse).transpose()? {
         Some(divisor) if divisor.milli_value() != 0 => Ok(divisor),
         _ => parse("1"),
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `DownwardValues`")]
+pub type Surroundings = DownwardValues;
 
 #[cfg(test)]
 mod tests {
@@ -143,11 +149,11 @@ mod tests {
 
     fn value_of(path: &str) -> String {
         let selector = ObjectFieldSelector { api_version: None, field_path: path.into() };
-        field(&pod(), &selector, &Surroundings { pod_ips: vec!["1.2.3.4".into()], ..Default::default() }).unwrap()
+        field(&pod(), &selector, &DownwardValues { pod_ips: vec!["1.2.3.4".into()], ..Default::default() }).unwrap()
     }
 
     #[test]
-    fn fields_of_a_pod() {
+    fn resolves_pod_fields() {
         assert_eq!(value_of("metadata.name"), "p");
         assert_eq!(value_of("metadata.labels['a.b/c']"), "1");
         assert_eq!(value_of("metadata.labels['none']"), "");
@@ -164,7 +170,7 @@ mod tests {
         pod.spec.as_mut().unwrap().resources = serde_json::from_value(limits).unwrap();
         let limit = |name: &str| {
             let selector = ResourceFieldSelector { resource: name.into(), ..Default::default() };
-            resource(&pod, &spec(&pod).containers[0], &selector, &Surroundings::default()).unwrap()
+            resource(&pod, &spec(&pod).containers[0], &selector, &DownwardValues::default()).unwrap()
         };
         assert_eq!([limit("limits.cpu"), limit("limits.memory")], ["2", "512"]);
     }
@@ -173,7 +179,7 @@ mod tests {
     fn resources_are_rounded_up_and_defaulted() {
         let pod = pod();
         let container = &pod.spec.as_ref().unwrap().containers[0];
-        let downward_values = Surroundings { node_memory: 4096, ..Default::default() };
+        let downward_values = DownwardValues { node_memory: 4096, ..Default::default() };
         for (name, divisor, value) in [
             ("limits.cpu", None, "2"),
             ("limits.cpu", Some("0"), "2"),

@@ -1,6 +1,6 @@
 //! The environment of a container.
 
-use super::downward::{self, Surroundings};
+use super::downward::{self, DownwardValues};
 use super::env_file;
 use crate::api::Objects;
 use crate::blocking;
@@ -19,7 +19,7 @@ pub type Env = BTreeMap<String, String>;
 pub async fn make(
     pod: &Pod,
     container: &Container,
-    downward_values: &Surroundings,
+    downward_values: &DownwardValues,
     objects: &dyn Objects,
     services: &[Arc<Service>],
 ) -> Result<Env> {
@@ -30,15 +30,20 @@ pub async fn make(
 pub async fn make_with_volumes(
     pod: &Pod,
     container: &Container,
-    downward_values: &Surroundings,
+    downward_values: &DownwardValues,
     objects: &dyn Objects,
     services: &[Arc<Service>],
     volumes: &Volumes,
 ) -> Result<Env> {
     let links = view::spec(pod).enable_service_links.unwrap_or(true);
-    let of_services = service_variables(services, view::namespace(pod), links);
-    let mut lookups =
-        Lookups { namespace: view::namespace(pod), objects, volumes, maps: HashMap::new(), secrets: HashMap::new() };
+    let service_env = service_variables(services, view::namespace(pod), links);
+    let mut lookups = Lookups {
+        namespace: view::namespace(pod),
+        objects,
+        volumes,
+        config_maps: HashMap::new(),
+        secrets: HashMap::new(),
+    };
     let mut env = Env::new();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
@@ -57,7 +62,7 @@ pub async fn make_with_volumes(
     for variable in container.env.iter().flatten() {
         let literal = variable.value.as_deref().unwrap_or_default();
         let value = if !literal.is_empty() {
-            expand(literal, |name| env.get(name).or_else(|| of_services.get(name)).cloned())
+            expand(literal, |name| env.get(name).or_else(|| service_env.get(name)).cloned())
         } else if let Some(source) = &variable.value_from {
             match lookups.resolve(pod, container, source, downward_values).await? {
                 Some(value) => value,
@@ -68,7 +73,7 @@ pub async fn make_with_volumes(
         };
         env.insert(variable.name.clone(), value);
     }
-    for (name, value) in of_services {
+    for (name, value) in service_env {
         env.entry(name).or_insert(value);
     }
     Ok(env)
@@ -78,42 +83,42 @@ pub async fn make_with_volumes(
 /// object.
 pub async fn warm(pod: &Pod, objects: &dyn Objects) {
     let containers = || view::init_containers(pod).iter().chain(&view::spec(pod).containers);
-    let all = || containers().flat_map(|container| container.env_from.iter().flatten());
-    let each = || {
+    let env_from_sources = || containers().flat_map(|container| container.env_from.iter().flatten());
+    let value_sources = || {
         let variables = containers().flat_map(|container| container.env.iter().flatten());
         variables.filter_map(|variable| variable.value_from.as_ref())
     };
-    let maps: BTreeSet<&str> = all()
+    let config_maps: BTreeSet<&str> = env_from_sources()
         .filter_map(|source| Some(source.config_map_ref.as_ref()?.name.as_str()))
-        .chain(each().filter_map(|source| Some(source.config_map_key_ref.as_ref()?.name.as_str())))
+        .chain(value_sources().filter_map(|source| Some(source.config_map_key_ref.as_ref()?.name.as_str())))
         .collect();
-    let secrets: BTreeSet<&str> = all()
+    let secrets: BTreeSet<&str> = env_from_sources()
         .filter_map(|source| Some(source.secret_ref.as_ref()?.name.as_str()))
-        .chain(each().filter_map(|source| Some(source.secret_key_ref.as_ref()?.name.as_str())))
+        .chain(value_sources().filter_map(|source| Some(source.secret_key_ref.as_ref()?.name.as_str())))
         .collect();
-    crate::api::warm(objects, view::namespace(pod), maps, secrets).await;
+    crate::api::warm(objects, view::namespace(pod), config_maps, secrets).await;
 }
 
 struct Lookups<'a> {
     namespace: &'a str,
     objects: &'a dyn Objects,
     volumes: &'a Volumes,
-    maps: HashMap<String, Option<Arc<ConfigMap>>>,
+    config_maps: HashMap<String, Option<Arc<ConfigMap>>>,
     secrets: HashMap<String, Option<Arc<Secret>>>,
 }
 
 impl Lookups<'_> {
     async fn config_map(&mut self, name: &str, optional: bool) -> Result<Option<Arc<ConfigMap>>> {
-        if !self.maps.contains_key(name) {
-            let found = tolerate(optional, self.objects.config_map(self.namespace, name).await)?;
-            self.maps.insert(name.to_owned(), found);
+        if !self.config_maps.contains_key(name) {
+            let found = allow_missing(optional, self.objects.config_map(self.namespace, name).await)?;
+            self.config_maps.insert(name.to_owned(), found);
         }
-        Ok(self.maps.get(name).cloned().flatten())
+        Ok(self.config_maps.get(name).cloned().flatten())
     }
 
     async fn secret(&mut self, name: &str, optional: bool) -> Result<Option<Arc<Secret>>> {
         if !self.secrets.contains_key(name) {
-            let found = tolerate(optional, self.objects.secret(self.namespace, name).await)?;
+            let found = allow_missing(optional, self.objects.secret(self.namespace, name).await)?;
             self.secrets.insert(name.to_owned(), found);
         }
         Ok(self.secrets.get(name).cloned().flatten())
@@ -124,7 +129,7 @@ impl Lookups<'_> {
         pod: &Pod,
         container: &Container,
         source: &EnvVarSource,
-        downward_values: &Surroundings,
+        downward_values: &DownwardValues,
     ) -> Result<Option<String>> {
         if let Some(selector) = &source.field_ref {
             return downward::field(pod, selector, downward_values).map(Some);
@@ -155,7 +160,7 @@ impl Lookups<'_> {
     }
 }
 
-fn tolerate<T>(optional: bool, found: Result<T>) -> Result<Option<T>> {
+fn allow_missing<T>(optional: bool, found: Result<T>) -> Result<Option<T>> {
     match found {
         Ok(found) => Ok(Some(found)),
         Err(error) if optional && error.is_not_found() => Ok(None),
@@ -176,25 +181,25 @@ fn missing(key: &str, kind: &str, namespace: &str, name: &str) -> Error {
 
 /// `NAME_SERVICE_HOST` and related variables, for the Services of the namespace and always for `default/kubernetes`.
 pub fn service_variables(services: &[Arc<Service>], namespace: &str, links: bool) -> Env {
-    let mut chosen: BTreeMap<&str, &Service> = BTreeMap::new();
+    let mut selected: BTreeMap<&str, &Service> = BTreeMap::new();
     for service in services {
-        let own = service.metadata.namespace.as_deref().unwrap_or_default();
+        let service_namespace = service.metadata.namespace.as_deref().unwrap_or_default();
         let name = service.metadata.name.as_deref().unwrap_or_default();
-        if own == namespace && links {
-            chosen.insert(name, service);
-        } else if own == "default" && name == "kubernetes" {
-            chosen.entry(name).or_insert(service);
+        if service_namespace == namespace && links {
+            selected.insert(name, service);
+        } else if service_namespace == "default" && name == "kubernetes" {
+            selected.entry(name).or_insert(service);
         }
     }
     let mut env = Env::new();
-    for (name, service) in chosen {
+    for (name, service) in selected {
         let Some(spec) = &service.spec else { continue };
         let ip = spec.cluster_ip.as_deref().unwrap_or_default();
         let Some(first) = spec.ports.as_ref().and_then(|ports| ports.first()).filter(|_| !matches!(ip, "" | "None"))
         else {
             continue;
         };
-        let prefix = screaming(name);
+        let prefix = env_name(name);
         let address = |port: i32| if ip.contains(':') { format!("[{ip}]:{port}") } else { format!("{ip}:{port}") };
         env.insert(format!("{prefix}_SERVICE_HOST"), ip.to_owned());
         env.insert(format!("{prefix}_SERVICE_PORT"), first.port.to_string());
@@ -202,7 +207,7 @@ pub fn service_variables(services: &[Arc<Service>], namespace: &str, links: bool
             let protocol = port.protocol.as_deref().unwrap_or("TCP");
             let url = format!("{}://{}", protocol.to_lowercase(), address(port.port));
             if let Some(name) = port.name.as_deref().filter(|name| !name.is_empty()) {
-                env.insert(format!("{prefix}_SERVICE_PORT_{}", screaming(name)), port.port.to_string());
+                env.insert(format!("{prefix}_SERVICE_PORT_{}", env_name(name)), port.port.to_string());
             }
             if index == 0 {
                 env.insert(format!("{prefix}_PORT"), url.clone());
@@ -217,13 +222,13 @@ pub fn service_variables(services: &[Arc<Service>], namespace: &str, links: bool
     env
 }
 
-fn screaming(name: &str) -> String {
+fn env_name(name: &str) -> String {
     name.replace('-', "_").to_uppercase()
 }
 
 /// Command and arguments with their `$(NAME)` replaced.
-pub fn expand_all(words: Option<&Vec<String>>, env: &Env) -> Vec<String> {
-    words.into_iter().flatten().map(|word| expand(word, |name| env.get(name).cloned())).collect()
+pub fn expand_all(args: Option<&Vec<String>>, env: &Env) -> Vec<String> {
+    args.into_iter().flatten().map(|arg| expand(arg, |name| env.get(name).cloned())).collect()
 }
 
 #[cfg(test)]

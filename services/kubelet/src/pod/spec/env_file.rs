@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_give_the_line() {
+    fn syntax_errors_include_the_line_number() {
         for (line, reason) in [
             ("B", "missing '='"),
             ("='1'", "empty variable name"),

@@ -3,10 +3,10 @@ use async_trait::async_trait;
 use k8s_openapi::api::authentication::v1::{TokenRequest, TokenRequestSpec};
 use serde_json::json;
 
-struct Fake;
+struct FakeObjects;
 
 #[async_trait]
-impl Objects for Fake {
+impl Objects for FakeObjects {
     async fn config_map(&self, _: &str, name: &str) -> Result<Arc<ConfigMap>> {
         if name != "map" {
             return Err(Error::NotFound(format!("configmap \"{name}\" not found")));
@@ -26,7 +26,7 @@ impl Objects for Fake {
     }
 }
 
-async fn of(container: serde_json::Value) -> Result<Env> {
+async fn env_for(container: serde_json::Value) -> Result<Env> {
     let pod: Pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "n"},
         "spec": {"containers": [container], "nodeName": "node"},
@@ -40,13 +40,13 @@ async fn of(container: serde_json::Value) -> Result<Env> {
         Arc::new(serde_json::from_value(json!({"metadata": {"name": "headless", "namespace": "n"},
             "spec": {"clusterIP": "None", "ports": [{"port": 1}]}})).unwrap()),
     ];
-    let downward_values = Surroundings { pod_ips: vec!["1.2.3.4".into()], ..Surroundings::default() };
-    make(&pod, &pod.spec.as_ref().unwrap().containers[0], &downward_values, &Fake, &services).await
+    let downward_values = DownwardValues { pod_ips: vec!["1.2.3.4".into()], ..DownwardValues::default() };
+    make(&pod, &pod.spec.as_ref().unwrap().containers[0], &downward_values, &FakeObjects, &services).await
 }
 
 #[tokio::test]
 async fn sources_and_order() {
-    let env = of(json!({"name": "c",
+    let env = env_for(json!({"name": "c",
         "envFrom": [{"prefix": "M_", "configMapRef": {"name": "map"}}, {"configMapRef": {"name": "none", "optional": true}}],
         "env": [
             {"name": "A", "value": "1"},
@@ -72,14 +72,14 @@ async fn a_missing_source_is_named_in_the_error() {
         (json!({"secretKeyRef": {"name": "secret", "key": "no"}}), "couldn't find key no in Secret n/secret"),
         (json!({"configMapKeyRef": {"name": "none", "key": "no"}}), "configmap \"none\" not found"),
     ] {
-        let error = of(json!({"name": "c", "env": [{"name": "X", "valueFrom": source}]})).await.unwrap_err();
+        let error = env_for(json!({"name": "c", "env": [{"name": "X", "valueFrom": source}]})).await.unwrap_err();
         assert_eq!(error.to_string(), text);
     }
 }
 
 #[tokio::test]
-async fn services_as_variables() {
-    let env = of(json!({"name": "c"})).await.unwrap();
+async fn services_are_exposed_as_variables() {
+    let env = env_for(json!({"name": "c"})).await.unwrap();
     for (name, value) in [
         ("KUBERNETES_SERVICE_HOST", "10.96.0.1"),
         ("KUBERNETES_SERVICE_PORT", "443"),

@@ -10,16 +10,16 @@ use std::path::{Component, Path};
 use trireme_proto::runtime::v1 as pb;
 
 /// The first releases that mount images, including subPaths. The CRI has no way to query this.
-const FIRST_RELEASES: [(&str, (u32, u32)); 2] = [("containerd", (2, 1)), ("cri-o", (1, 33))];
+const MIN_VERSIONS: [(&str, (u32, u32)); 2] = [("containerd", (2, 1)), ("cri-o", (1, 33))];
 
 fn source<'a>(pod: &'a Pod, volume: &str) -> Option<&'a ImageVolumeSource> {
-    spec(pod).volumes.iter().flatten().find(|one| one.name == volume)?.image.as_ref()
+    spec(pod).volumes.iter().flatten().find(|v| v.name == volume)?.image.as_ref()
 }
 
 /// The images that a container mounts, each once.
 ///
-/// Each has the form of a container with the same name, so that it is pulled and reported like the container's own image.
-pub(in crate::pod) fn to_pull(pod: &Pod, container: &Container) -> Vec<Container> {
+/// Each is wrapped in a `Container` of the same name, so that it is pulled and reported like the container's own image.
+pub(in crate::pod) fn images_to_pull(pod: &Pod, container: &Container) -> Vec<Container> {
     let mut images = Vec::new();
     for source in container.volume_mounts.iter().flatten().filter_map(|mount| source(pod, &mount.name)) {
         let image = Container {
@@ -38,7 +38,9 @@ pub(in crate::pod) fn to_pull(pod: &Pod, container: &Container) -> Vec<Container
 /// Fails for a runtime that is known to be too old. An unknown one that lacks support rejects the empty host path.
 pub(in crate::pod) fn check_runtime(runtime: &Identity) -> Result<()> {
     let Identity { name, version, .. } = runtime;
-    let Some((_, (major, minor))) = FIRST_RELEASES.into_iter().find(|(known, _)| known == name) else { return Ok(()) };
+    let Some((_, (major, minor))) = MIN_VERSIONS.into_iter().find(|(candidate, _)| candidate == name) else {
+        return Ok(());
+    };
     let mut numbers = version.trim_start_matches('v').split('.').map_while(|number| number.parse::<u32>().ok());
     if numbers.next().zip(numbers.next()).is_some_and(|release| release < (major, minor)) {
         let message = format!("image volumes need {name} {major}.{minor} or later, but this node runs {version}");
@@ -108,14 +110,14 @@ mod tests {
 
     fn mounts(part: &str) -> Result<Vec<pb::Mount>> {
         let (pod, env) = (pod(), Env::from([("PART".to_owned(), part.to_owned())]));
-        let wanted = spec(&pod).containers[0].volume_mounts.iter().flatten();
-        wanted.filter_map(|wanted| mount(&pod, wanted, &env).transpose()).collect()
+        let volume_mount = spec(&pod).containers[0].volume_mounts.iter().flatten();
+        volume_mount.filter_map(|volume_mount| mount(&pod, volume_mount, &env).transpose()).collect()
     }
 
     #[test]
     fn an_image_is_pulled_once_with_the_policy_of_its_volume() {
         let pod = pod();
-        let images = to_pull(&pod, &spec(&pod).containers[0]);
+        let images = images_to_pull(&pod, &spec(&pod).containers[0]);
         assert_eq!(json!(images), json!([{"name": "c", "image": "model:1", "imagePullPolicy": "Always"}]));
     }
 

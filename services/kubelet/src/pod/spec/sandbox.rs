@@ -14,7 +14,7 @@ use trireme_proto::runtime::v1 as pb;
 pub use NodeSettings as Place;
 
 /// The kernel's limit for a host name.
-const MAX_HOSTNAME: usize = 64;
+const MAX_HOSTNAME_LEN: usize = 64;
 
 /// The node-specific settings of a sandbox.
 #[derive(Debug, Clone)]
@@ -41,7 +41,8 @@ pub(in crate::pod) async fn handler(host: &Host, pod: &Pod) -> Result<String> {
     }
 }
 
-/// Why the Pod's devices cannot be prepared, if it has any: without them it must not run.
+/// Returns an error message if the Pod has a resource claim. DRA is unsupported, and the Pod must not run without its
+/// devices.
 pub(in crate::pod) fn unsupported_claim(pod: &Pod) -> Option<String> {
     let implicit = pod.status.as_ref().and_then(|status| status.extended_resource_claim_status.as_ref());
     let explicit = spec(pod).resource_claims.iter().flatten().map(|claim| &claim.name);
@@ -49,7 +50,7 @@ pub(in crate::pod) fn unsupported_claim(pod: &Pod) -> Option<String> {
     Some(format!("resource claim \"{name}\" needs a DRA driver, and this kubelet does not support DRA drivers"))
 }
 
-/// The sandbox of a Pod.
+/// Builds the sandbox config of a Pod.
 pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSandboxConfig> {
     let spec = spec(pod);
     let host_network = view::host_network(pod);
@@ -57,10 +58,10 @@ pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSan
         Some(true) if !node.domain.is_empty() => format!("{}.{}", node.hostname, node.domain),
         _ => node.hostname.clone(),
     };
-    if hostname.len() > MAX_HOSTNAME && !host_network {
+    if hostname.len() > MAX_HOSTNAME_LEN && !host_network {
         return Err(Error::Pod(format!(
             "failed to construct FQDN from pod hostname and cluster domain, FQDN {hostname} is too long \
-             ({MAX_HOSTNAME} characters is the max, {} characters requested)",
+             ({MAX_HOSTNAME_LEN} characters is the max, {} characters requested)",
             hostname.len()
         )));
     }
@@ -83,7 +84,7 @@ pub fn config(pod: &Pod, attempt: u32, node: &NodeSettings) -> Result<pb::PodSan
         linux: Some(pb::LinuxPodSandboxConfig {
             cgroup_parent: node.cgroup_parent.clone(),
             security_context: Some(pb::LinuxSandboxSecurityContext {
-                namespace_options: Some(security::namespaces_in(pod, node.user_namespace.as_ref())?),
+                namespace_options: Some(security::namespaces_with_userns(pod, node.user_namespace.as_ref())?),
                 selinux_options: context.se_linux_options.map(security::selinux),
                 run_as_user: context.run_as_user.map(|value| pb::Int64Value { value }),
                 run_as_group: context.run_as_group.map(|value| pb::Int64Value { value }),

@@ -8,18 +8,18 @@ use k8s_openapi::api::core::v1::{Container, Pod, SELinuxOptions, SeccompProfile}
 use std::path::Path;
 use trireme_proto::runtime::v1 as pb;
 
-/// The user that an image names.
+/// The default user of an image.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageUser {
-    /// Numeric.
+    /// The numeric user ID.
     pub uid: Option<i64>,
-    /// By name, when it is not numeric.
+    /// The user name, if the user is not numeric.
     pub name: String,
 }
 
 impl ImageUser {
     /// An image without a user runs as root.
-    pub fn of(image: Option<&pb::Image>) -> Self {
+    pub fn from_image(image: Option<&pb::Image>) -> Self {
         match image {
             Some(pb::Image { uid: Some(uid), .. }) => Self { uid: Some(uid.value), name: String::new() },
             Some(image) if !image.username.is_empty() => Self { uid: None, name: image.username.clone() },
@@ -30,16 +30,16 @@ impl ImageUser {
 
 /// The namespaces of a Pod that has no user namespace.
 pub fn namespaces(pod: &Pod) -> Result<pb::NamespaceOption> {
-    namespaces_in(pod, None)
+    namespaces_with_userns(pod, None)
 }
 
 /// The namespaces of a Pod's processes.
 ///
 /// A Pod with `hostUsers: false` must never run without its user namespace: admission allows it settings that would
 /// otherwise make it root on the node.
-pub(super) fn namespaces_in(pod: &Pod, users: Option<&pb::UserNamespace>) -> Result<pb::NamespaceOption> {
+pub(super) fn namespaces_with_userns(pod: &Pod, userns: Option<&pb::UserNamespace>) -> Result<pb::NamespaceOption> {
     let spec = spec(pod);
-    if view::has_user_namespace(pod) && users.is_none() {
+    if view::has_user_namespace(pod) && userns.is_none() {
         return Err(user_namespace::unsupported(spec.runtime_class_name.as_deref().unwrap_or_default()));
     }
     let node_or = |host: Option<bool>, other| if host == Some(true) { pb::NamespaceMode::Node } else { other };
@@ -51,7 +51,7 @@ pub(super) fn namespaces_in(pod: &Pod, users: Option<&pb::UserNamespace>) -> Res
         network: node_or(spec.host_network, pb::NamespaceMode::Pod).into(),
         ipc: node_or(spec.host_ipc, pb::NamespaceMode::Pod).into(),
         pid: pid.into(),
-        userns_options: users.cloned(),
+        userns_options: userns.cloned(),
         ..Default::default()
     })
 }
@@ -73,8 +73,9 @@ pub fn groups_policy(pod: &Pod) -> pb::SupplementalGroupsPolicy {
 
 /// Whether any container of the Pod is privileged.
 pub fn has_privileged(pod: &Pod) -> bool {
-    let is = |container: &Container| container.security_context.as_ref().and_then(|c| c.privileged) == Some(true);
-    spec(pod).containers.iter().chain(view::init_containers(pod)).any(is)
+    let is_privileged =
+        |container: &Container| container.security_context.as_ref().and_then(|c| c.privileged) == Some(true);
+    spec(pod).containers.iter().chain(view::init_containers(pod)).any(is_privileged)
 }
 
 fn seccomp(profile: Option<&SeccompProfile>, root: &Path) -> pb::SecurityProfile {
@@ -94,26 +95,26 @@ fn seccomp(profile: Option<&SeccompProfile>, root: &Path) -> pb::SecurityProfile
 fn apparmor(pod: &Pod, container: &Container) -> Result<(Option<pb::SecurityProfile>, String)> {
     use pb::security_profile::ProfileType;
     let Some(profile) = apparmor::profile(pod, container) else { return Ok((None, String::new())) };
-    let (kind, localhost_ref, older) = match (profile.type_.as_str(), profile.localhost_profile) {
+    let (kind, localhost_ref, legacy_name) = match (profile.type_.as_str(), profile.localhost_profile) {
         ("RuntimeDefault", _) => (ProfileType::RuntimeDefault, String::new(), "runtime/default".to_owned()),
         ("Unconfined", _) => (ProfileType::Unconfined, String::new(), "unconfined".to_owned()),
         ("Localhost", Some(name)) => (ProfileType::Localhost, name.clone(), format!("localhost/{name}")),
         ("Localhost", None) => return Err(Error::Pod("missing localhost apparmor profile name".into())),
         (other, _) => return Err(Error::Pod(format!("unknown apparmor profile type: \"{other}\""))),
     };
-    Ok((Some(pb::SecurityProfile { profile_type: kind.into(), localhost_ref }), older))
+    Ok((Some(pb::SecurityProfile { profile_type: kind.into(), localhost_ref }), legacy_name))
 }
 
 /// Applies `recursiveReadOnly`. `mounts` must begin with the container's volumeMounts, in their order.
-pub fn read_only_below(container: &Container, mounts: &mut [pb::Mount], is_supported: bool) -> Result<()> {
+pub fn apply_recursive_read_only(container: &Container, mounts: &mut [pb::Mount], is_supported: bool) -> Result<()> {
     for (requested, mount) in container.volume_mounts.iter().flatten().zip(mounts) {
         let mode = match requested.recursive_read_only.as_deref() {
             None | Some("" | "Disabled") => continue,
             Some(mode) => mode,
         };
         let invalid = |reason: String| {
-            let of = format!("volume \"{}\" requested recursive read-only mode", requested.name);
-            Err(Error::Pod(format!("failed to resolve recursive read-only mode: {of}, but it is {reason}")))
+            let request = format!("volume \"{}\" requested recursive read-only mode", requested.name);
+            Err(Error::Pod(format!("failed to resolve recursive read-only mode: {request}, but it is {reason}")))
         };
         if requested.read_only != Some(true) {
             return invalid("not read-only".into());
@@ -150,28 +151,35 @@ pub fn context(
     user: &ImageUser,
     root_dir: &Path,
 ) -> Result<pb::LinuxContainerSecurityContext> {
-    context_in(pod, container, user, root_dir, None)
+    context_with_userns(pod, container, user, root_dir, None)
 }
 
 /// The security context of a container. Its own settings override the Pod's, which override the image's.
-pub(super) fn context_in(
+pub(super) fn context_with_userns(
     pod: &Pod,
     container: &Container,
     user: &ImageUser,
     root_dir: &Path,
-    users: Option<&pb::UserNamespace>,
+    userns: Option<&pb::UserNamespace>,
 ) -> Result<pb::LinuxContainerSecurityContext> {
-    let of_pod = spec(pod).security_context.clone().unwrap_or_default();
-    let own = container.security_context.clone().unwrap_or_default();
-    let run_as_user = own.run_as_user.or(of_pod.run_as_user);
-    verify_non_root(pod, container, own.run_as_non_root.or(of_pod.run_as_non_root), run_as_user, user)?;
-    let privileged = own.privileged.unwrap_or_default();
-    let profile = own.seccomp_profile.as_ref().or(of_pod.seccomp_profile.as_ref());
-    let unmasked = own.proc_mount.as_deref() == Some("Unmasked");
-    let owned = |paths: &[&str]| if unmasked { Vec::new() } else { paths.iter().map(|p| (*p).to_owned()).collect() };
-    let capabilities = own.capabilities.unwrap_or_default();
-    let (apparmor, older) = apparmor(pod, container)?;
-    #[allow(deprecated, reason = "runtimes before CRI 1.23 know no other field")]
+    let pod_context = spec(pod).security_context.clone().unwrap_or_default();
+    let container_context = container.security_context.clone().unwrap_or_default();
+    let run_as_user = container_context.run_as_user.or(pod_context.run_as_user);
+    verify_non_root(
+        pod,
+        container,
+        container_context.run_as_non_root.or(pod_context.run_as_non_root),
+        run_as_user,
+        user,
+    )?;
+    let privileged = container_context.privileged.unwrap_or_default();
+    let profile = container_context.seccomp_profile.as_ref().or(pod_context.seccomp_profile.as_ref());
+    let unmasked = container_context.proc_mount.as_deref() == Some("Unmasked");
+    let unless_unmasked =
+        |paths: &[&str]| if unmasked { Vec::new() } else { paths.iter().map(|p| (*p).to_owned()).collect() };
+    let capabilities = container_context.capabilities.unwrap_or_default();
+    let (apparmor, legacy_name) = apparmor(pod, container)?;
+    #[allow(deprecated, reason = "runtimes before CRI 1.23 support no other field")]
     Ok(pb::LinuxContainerSecurityContext {
         capabilities: Some(pb::Capability {
             add_capabilities: capabilities.add.unwrap_or_default(),
@@ -179,26 +187,26 @@ pub(super) fn context_in(
             ..Default::default()
         }),
         privileged,
-        namespace_options: Some(namespaces_in(pod, users)?),
-        selinux_options: own.se_linux_options.or(of_pod.se_linux_options).map(selinux),
+        namespace_options: Some(namespaces_with_userns(pod, userns)?),
+        selinux_options: container_context.se_linux_options.or(pod_context.se_linux_options).map(selinux),
         run_as_user: run_as_user.or(user.uid).map(|value| pb::Int64Value { value }),
         run_as_username: if run_as_user.is_none() { user.name.clone() } else { String::new() },
-        run_as_group: own.run_as_group.or(of_pod.run_as_group).map(|value| pb::Int64Value { value }),
-        readonly_rootfs: own.read_only_root_filesystem.unwrap_or_default(),
+        run_as_group: container_context.run_as_group.or(pod_context.run_as_group).map(|value| pb::Int64Value { value }),
+        readonly_rootfs: container_context.read_only_root_filesystem.unwrap_or_default(),
         supplemental_groups: groups(pod),
         supplemental_groups_policy: groups_policy(pod).into(),
-        no_new_privs: own.allow_privilege_escalation == Some(false),
-        masked_paths: owned(&MASKED),
-        readonly_paths: owned(&READ_ONLY),
+        no_new_privs: container_context.allow_privilege_escalation == Some(false),
+        masked_paths: unless_unmasked(&MASKED_PATHS),
+        readonly_paths: unless_unmasked(&READ_ONLY_PATHS),
         seccomp: Some(seccomp(if privileged { None } else { profile }, root_dir)),
         apparmor,
-        apparmor_profile: older,
+        apparmor_profile: legacy_name,
         ..Default::default()
     })
 }
 
 /// Paths that are hidden unless `procMount` is `Unmasked`.
-const MASKED: [&str; 13] = [
+const MASKED_PATHS: [&str; 13] = [
     "/proc/asound",
     "/proc/acpi",
     "/proc/interrupts",
@@ -214,7 +222,7 @@ const MASKED: [&str; 13] = [
     "/sys/devices/system/cpu/cpu0/thermal_throttle",
 ];
 /// Paths that are read-only unless `procMount` is `Unmasked`.
-const READ_ONLY: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
+const READ_ONLY_PATHS: [&str; 5] = ["/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger"];
 
 fn verify_non_root(
     pod: &Pod,
@@ -239,6 +247,22 @@ fn verify_non_root(
     }
 }
 
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+#[deprecated(note = "renamed to `apply_recursive_read_only`")]
+pub fn read_only_below(container: &Container, mounts: &mut [pb::Mount], is_supported: bool) -> Result<()> {
+    apply_recursive_read_only(container, mounts, is_supported)
+}
+
+impl ImageUser {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `from_image`")]
+    pub fn of(image: Option<&pb::Image>) -> Self {
+        Self::from_image(image)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -251,35 +275,35 @@ mod tests {
         .unwrap()
     }
 
-    fn of(pod: &Pod, user: &ImageUser) -> Result<pb::LinuxContainerSecurityContext> {
+    fn context_for(pod: &Pod, user: &ImageUser) -> Result<pb::LinuxContainerSecurityContext> {
         context(pod, &pod.spec.as_ref().unwrap().containers[0], user, Path::new("/var/lib/kubelet"))
     }
 
     #[test]
-    fn the_container_wins_over_the_pod_over_the_image() {
+    fn container_overrides_pod_overrides_image() {
         let image = ImageUser { uid: Some(7), name: String::new() };
         let both = pod(serde_json::json!({"runAsUser": 5, "fsGroup": 9}), serde_json::json!({"runAsUser": 6}));
-        let context = of(&both, &image).unwrap();
+        let context = context_for(&both, &image).unwrap();
         assert_eq!(context.run_as_user.unwrap().value, 6);
         assert_eq!(context.supplemental_groups, [9]);
         let none = pod(serde_json::json!({}), serde_json::json!({}));
-        assert_eq!(of(&none, &image).unwrap().run_as_user.unwrap().value, 7);
+        assert_eq!(context_for(&none, &image).unwrap().run_as_user.unwrap().value, 7);
     }
 
     #[test]
     fn run_as_non_root_is_enforced() {
         let strict = pod(serde_json::json!({"runAsNonRoot": true}), serde_json::json!({}));
-        let error = of(&strict, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
+        let error = context_for(&strict, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
         assert_eq!(error, "container has runAsNonRoot and image will run as root (pod: \"p_n(u)\", container: c)");
-        assert!(of(&strict, &ImageUser { uid: None, name: "bob".into() }).is_err());
-        assert!(of(&strict, &ImageUser { uid: Some(1), name: String::new() }).is_ok());
+        assert!(context_for(&strict, &ImageUser { uid: None, name: "bob".into() }).is_err());
+        assert!(context_for(&strict, &ImageUser { uid: Some(1), name: String::new() }).is_ok());
     }
 
     #[test]
     fn without_its_user_namespace_a_pod_does_not_run() {
         let mut unmasked = pod(serde_json::json!({}), serde_json::json!({"procMount": "Unmasked"}));
         unmasked.spec.as_mut().unwrap().host_users = Some(false);
-        let error = of(&unmasked, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
+        let error = context_for(&unmasked, &ImageUser { uid: Some(0), name: String::new() }).unwrap_err().to_string();
         assert_eq!(error, "can't set `spec.hostUsers: false`, runtime does not support user namespaces");
         unmasked.spec.as_mut().unwrap().runtime_class_name = Some("kata".into());
         let error = namespaces(&unmasked).unwrap_err().to_string();
@@ -291,10 +315,11 @@ mod tests {
     #[test]
     fn the_apparmor_profile_reaches_the_runtime() {
         let profile = serde_json::json!({"appArmorProfile": {"type": "Localhost", "localhostProfile": "k8s-deny"}});
-        let applied = of(&pod(profile, serde_json::json!({})), &ImageUser::default()).unwrap().apparmor.unwrap();
+        let applied =
+            context_for(&pod(profile, serde_json::json!({})), &ImageUser::default()).unwrap().apparmor.unwrap();
         assert_eq!(applied.profile_type(), pb::security_profile::ProfileType::Localhost);
         assert_eq!(applied.localhost_ref, "k8s-deny");
-        let none = of(&pod(serde_json::json!({}), serde_json::json!({})), &ImageUser::default()).unwrap();
+        let none = context_for(&pod(serde_json::json!({}), serde_json::json!({})), &ImageUser::default()).unwrap();
         assert_eq!(none.apparmor, None);
     }
 
@@ -307,7 +332,7 @@ mod tests {
             }]}))
             .unwrap();
             let mut mounts = [pb::Mount { readonly: read_only, ..Default::default() }];
-            read_only_below(&container, &mut mounts, supported)
+            apply_recursive_read_only(&container, &mut mounts, supported)
                 .map(|()| mounts[0].recursive_read_only)
                 .map_err(|error| error.to_string())
         };

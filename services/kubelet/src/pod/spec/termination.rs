@@ -13,7 +13,7 @@ const MAX_LOG_BYTES: usize = 2048;
 const MAX_LOG_LINES: usize = 80;
 
 /// Adds to each exited container its termination message or the end of its log. Blocks.
-pub(in crate::pod) fn enrich(state: &mut PodState, pod_dir: &Path) {
+pub(in crate::pod) fn add_messages(state: &mut PodState, pod_dir: &Path) {
     for run in state.containers.iter_mut().filter(|run| run.stage == Stage::Exited) {
         if let Some(contents) = termination_message(run, pod_dir).filter(|contents| !contents.is_empty()) {
             if !run.message.is_empty() {
@@ -32,13 +32,13 @@ pub(in crate::pod) fn directory(pod_dir: &Path, container: &str) -> PathBuf {
 /// The file that the kubelet created for a container. A volume that the Pod mounts at that path does not count: it
 /// could be any file of the node, or block its reader.
 pub(in crate::pod) fn file(pod_dir: &Path, run: &ContainerState) -> Option<PathBuf> {
-    let own = directory(pod_dir, &run.name);
+    let container_dir = directory(pod_dir, &run.name);
     // The root directory may have had another path when the container was created.
-    let known = own.strip_prefix(pod_dir.parent()?.parent()?).ok()?;
+    let relative_dir = container_dir.strip_prefix(pod_dir.parent()?.parent()?).ok()?;
     // The kubelet's own mounts come last.
     let file = run.mounts.iter().rev().map(|(_, file)| Path::new(file));
-    let mut own_file = file.filter(|file| file.parent().is_some_and(|parent| parent.ends_with(known)));
-    own_file.find_map(|file| Some(own.join(file.file_name()?)))
+    let mut managed_files = file.filter(|file| file.parent().is_some_and(|parent| parent.ends_with(relative_dir)));
+    managed_files.find_map(|file| Some(container_dir.join(file.file_name()?)))
 }
 
 fn termination_message(run: &ContainerState, pod_dir: &Path) -> Option<String> {
@@ -75,7 +75,7 @@ fn read(path: &Path) -> std::io::Result<String> {
 /// A container that failed.
 #[cfg(test)]
 pub(in crate::pod) fn terminated(mounts: &[&Path]) -> PodState {
-    let at = "/dev/termination-log";
+    let container_path = "/dev/termination-log";
     let run = ContainerState {
         id: "i".into(),
         name: "c".into(),
@@ -91,10 +91,10 @@ pub(in crate::pod) fn terminated(mounts: &[&Path]) -> PodState {
         image_ref: String::new(),
         log_path: String::new(),
         annotated: crate::cri::names::Annotated {
-            termination_message_path: at.into(),
+            termination_message_path: container_path.into(),
             ..crate::cri::names::Annotated::default()
         },
-        mounts: mounts.iter().map(|file| (at.to_owned(), file.to_string_lossy().into_owned())).collect(),
+        mounts: mounts.iter().map(|file| (container_path.to_owned(), file.to_string_lossy().into_owned())).collect(),
         ..Default::default()
     };
     PodState { sandboxes: Vec::new(), containers: vec![run] }
@@ -109,7 +109,7 @@ mod tests {
         let (mut state, pod_dir) = (terminated(mounts), pod_dir.to_owned());
         let (done, reported) = std::sync::mpsc::channel();
         std::thread::spawn(move || {
-            enrich(&mut state, &pod_dir);
+            add_messages(&mut state, &pod_dir);
             done.send(state.containers[0].message.clone()).unwrap();
         });
         reported.recv_timeout(std::time::Duration::from_secs(20)).expect("reading a FIFO must not block")
@@ -119,9 +119,9 @@ mod tests {
     fn only_the_kubelets_own_file_is_read() {
         let dir = tempfile::tempdir().unwrap();
         let pod_dir = dir.path().join("pods/u");
-        let own = directory(&pod_dir, "c");
-        fs::create_dir_all(&own).unwrap();
-        let (pipe, secret, contents) = (dir.path().join("pipe"), dir.path().join("secret"), own.join("1234"));
+        let container_dir = directory(&pod_dir, "c");
+        fs::create_dir_all(&container_dir).unwrap();
+        let (pipe, secret, contents) = (dir.path().join("pipe"), dir.path().join("secret"), container_dir.join("1234"));
         nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).unwrap();
         fs::write(&secret, "of the node").unwrap();
         fs::write(&contents, "why").unwrap();

@@ -38,7 +38,7 @@ struct Mapping {
 }
 
 impl Record {
-    fn of_block(block: u32) -> Self {
+    fn from_block(block: u32) -> Self {
         let mapping = Mapping { host_id: block * IDS_PER_POD, container_id: 0, length: IDS_PER_POD };
         Self { uid_mappings: [mapping], gid_mappings: [mapping] }
     }
@@ -83,7 +83,7 @@ fn allocate_in(root: &VolumeRoot, uid: &str, blocks: Range<u32>) -> Result<pb::U
     let mut candidates = (start..blocks.end).chain(blocks.start..start);
     let block = candidates.find(|block| !others.iter().any(|other| other.uses(*block)));
     let block = block.ok_or_else(|| Error::Pod("could not find an empty slot to allocate a user namespace".into()))?;
-    let record = Record::of_block(block);
+    let record = Record::from_block(block);
     root.make_pod_dirs(uid)?;
     let dir = root.pod_dir(uid);
     write(&dir, &record).map_err(|error| Error::io("write", dir.join(FILE), error))?;

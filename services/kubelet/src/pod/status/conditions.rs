@@ -10,13 +10,13 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PodCondition, PodStatus};
 pub const OWNED: [&str; 5] = ["PodReadyToStartContainers", "Initialized", "Ready", "ContainersReady", "PodScheduled"];
 
 /// Types that only the kubelet writes, and removes once a resize is done.
-pub(super) const RESIZE: [&str; 2] = [resize::PENDING, resize::IN_PROGRESS];
+pub(super) const RESIZE_TYPES: [&str; 2] = [resize::PENDING, resize::IN_PROGRESS];
 
 /// Only Pods with a `RestartAllContainers` rule have this condition.
 const ALL_RESTARTING: &str = "AllContainersRestarting";
 
 /// The reason of a `DisruptionTarget` condition that the kubelet set. Other components write that type too.
-const BY_KUBELET: &str = "TerminationByKubelet";
+const TERMINATION_BY_KUBELET: &str = "TerminationByKubelet";
 
 struct ConditionState {
     type_: &'static str,
@@ -30,33 +30,34 @@ impl ConditionState {
         Self { type_, status: true, reason: "", message: String::new() }
     }
 
-    fn bad(type_: &'static str, reason: &'static str, message: String) -> Self {
+    fn unmet(type_: &'static str, reason: &'static str, message: String) -> Self {
         Self { type_, status: false, reason, message }
     }
 }
 
 /// The conditions of a status whose containers and phase are filled in. Conditions of other components are preserved.
 pub fn generate(inputs: &Inputs<'_>, status: &PodStatus) -> Vec<PodCondition> {
-    let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
-    let mut all: Vec<PodCondition> = known.into_iter().filter(|condition| !is_kubelet_owned(condition)).collect();
+    let stored = inputs.pod.status.as_ref().and_then(|status| status.conditions.clone()).unwrap_or_default();
+    let mut conditions: Vec<PodCondition> =
+        stored.into_iter().filter(|condition| !is_kubelet_owned(condition)).collect();
     // Set by this kubelet once, when it evicts.
-    let before = inputs.previous.conditions.as_deref().unwrap_or_default();
-    if let Some(disruption) = before.iter().find(|condition| condition.type_ == "DisruptionTarget")
-        && !all.iter().any(|condition| condition.type_ == "DisruptionTarget")
+    let previous = inputs.previous.conditions.as_deref().unwrap_or_default();
+    if let Some(disruption) = previous.iter().find(|condition| condition.type_ == "DisruptionTarget")
+        && !conditions.iter().any(|condition| condition.type_ == "DisruptionTarget")
     {
-        all.push(disruption.clone());
+        conditions.push(disruption.clone());
     }
     let containers = containers_ready(inputs, status);
-    let ready = ready(inputs, &all, &containers);
-    for verdict in
+    let ready = ready(inputs, &conditions, &containers);
+    for state in
         [ready_to_start(inputs), initialized(inputs, status), ready, containers, ConditionState::met("PodScheduled")]
     {
-        all.push(condition(inputs, verdict));
+        conditions.push(condition(inputs, state));
     }
     if restart::can_restart_all(inputs.pod) {
-        all.push(condition(inputs, all_restarting(inputs, status)));
+        conditions.push(condition(inputs, all_restarting(inputs, status)));
     }
-    all
+    conditions
 }
 
 /// Whether the previous status reported that all containers are being removed for a restart.
@@ -83,56 +84,59 @@ fn all_restarting(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
         }
         _ => "",
     };
-    ConditionState::bad(ALL_RESTARTING, reason, String::new())
+    ConditionState::unmet(ALL_RESTARTING, reason, String::new())
 }
 
 /// Sets `DisruptionTarget` on a Pod that was evicted for node pressure. A Job's failure policy can match it.
 pub(in crate::pod) fn mark_disrupted(inputs: &Inputs<'_>, status: &mut PodStatus, message: &str) {
     const TYPE: &str = "DisruptionTarget";
-    let verdict = ConditionState { type_: TYPE, status: true, reason: BY_KUBELET, message: message.to_owned() };
-    let all = status.conditions.get_or_insert_default();
-    all.retain(|condition| condition.type_ != TYPE);
-    all.insert(0, condition(inputs, verdict));
+    let state =
+        ConditionState { type_: TYPE, status: true, reason: TERMINATION_BY_KUBELET, message: message.to_owned() };
+    let conditions = status.conditions.get_or_insert_default();
+    conditions.retain(|condition| condition.type_ != TYPE);
+    conditions.insert(0, condition(inputs, state));
 }
 
 pub(super) fn is_kubelet_disruption(condition: &PodCondition) -> bool {
-    condition.reason.as_deref() == Some(BY_KUBELET)
+    condition.reason.as_deref() == Some(TERMINATION_BY_KUBELET)
 }
 
 /// Whether the kubelet writes conditions of this type.
 pub(super) fn is_kubelet_owned(condition: &PodCondition) -> bool {
-    OWNED.iter().chain(&RESIZE).chain(&[ALL_RESTARTING]).any(|type_| condition.type_ == *type_)
+    OWNED.iter().chain(&RESIZE_TYPES).chain(&[ALL_RESTARTING]).any(|type_| condition.type_ == *type_)
 }
 
 /// The conditions of a resize that is not finished. `error` is why the last attempt to apply it failed.
-pub(in crate::pod) fn of_resize(
+pub(in crate::pod) fn resize_conditions(
     inputs: &Inputs<'_>,
     pending: Option<&Pending>,
     error: Option<&str>,
 ) -> Vec<PodCondition> {
-    let holds =
+    let active =
         |type_, reason, message: &str| ConditionState { type_, status: true, reason, message: message.to_owned() };
-    let pending = pending.map(|pending| holds(resize::PENDING, pending.reason, &pending.message));
+    let pending = pending.map(|pending| active(resize::PENDING, pending.reason, &pending.message));
     let in_progress = match error {
-        Some(error) => Some(holds(resize::IN_PROGRESS, "Error", error)),
+        Some(error) => Some(active(resize::IN_PROGRESS, "Error", error)),
         None if resize::outdated_containers(inputs.pod, inputs.state).is_empty() => None,
-        None => Some(holds(resize::IN_PROGRESS, "", "")),
+        None => Some(active(resize::IN_PROGRESS, "", "")),
     };
-    pending.into_iter().chain(in_progress).map(|verdict| condition(inputs, verdict)).collect()
+    pending.into_iter().chain(in_progress).map(|state| condition(inputs, state)).collect()
 }
 
 /// A condition's time is that of its last change of status.
-fn condition(inputs: &Inputs<'_>, verdict: ConditionState) -> PodCondition {
-    let status = if verdict.status { "True" } else { "False" };
-    let known = inputs.pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
-    let before = inputs.previous.conditions.as_deref().unwrap_or_default();
-    let same = before.iter().chain(known).find(|old| old.type_ == verdict.type_ && old.status == status);
+fn condition(inputs: &Inputs<'_>, state: ConditionState) -> PodCondition {
+    let status = if state.status { "True" } else { "False" };
+    let stored = inputs.pod.status.as_ref().and_then(|status| status.conditions.as_deref()).unwrap_or_default();
+    let previous = inputs.previous.conditions.as_deref().unwrap_or_default();
+    let unchanged = previous.iter().chain(stored).find(|old| old.type_ == state.type_ && old.status == status);
     PodCondition {
-        type_: verdict.type_.into(),
+        type_: state.type_.into(),
         status: status.into(),
-        reason: (!verdict.reason.is_empty()).then(|| verdict.reason.into()),
-        message: (!verdict.message.is_empty()).then_some(verdict.message),
-        last_transition_time: same.and_then(|old| old.last_transition_time.clone()).or_else(|| Some(time(inputs.now))),
+        reason: (!state.reason.is_empty()).then(|| state.reason.into()),
+        message: (!state.message.is_empty()).then_some(state.message),
+        last_transition_time: unchanged
+            .and_then(|old| old.last_transition_time.clone())
+            .or_else(|| Some(time(inputs.now))),
         last_probe_time: None,
         observed_generation: inputs.pod.metadata.generation,
     }
@@ -141,25 +145,25 @@ fn condition(inputs: &Inputs<'_>, verdict: ConditionState) -> PodCondition {
 fn ready_to_start(inputs: &Inputs<'_>) -> ConditionState {
     let verdict = check_sandbox(inputs.pod, inputs.state);
     if verdict.changed {
-        ConditionState::bad("PodReadyToStartContainers", "PodSandboxNotReady", verdict.message.into())
+        ConditionState::unmet("PodReadyToStartContainers", "PodSandboxNotReady", verdict.message.into())
     } else {
         ConditionState::met("PodReadyToStartContainers")
     }
 }
 
-fn listed(names: &[&str]) -> String {
+fn format_list(names: &[&str]) -> String {
     format!("[{}]", names.join(" "))
 }
 
-fn problems(unknown: &[&str], bad: &[&str], what: &str) -> String {
-    let mut all = Vec::new();
+fn problem_message(unknown: &[&str], failing: &[&str], state: &str) -> String {
+    let mut parts = Vec::new();
     if !unknown.is_empty() {
-        all.push(format!("containers with unknown status: {}", listed(unknown)));
+        parts.push(format!("containers with unknown status: {}", format_list(unknown)));
     }
-    if !bad.is_empty() {
-        all.push(format!("containers with {what} status: {}", listed(bad)));
+    if !failing.is_empty() {
+        parts.push(format!("containers with {state} status: {}", format_list(failing)));
     }
-    all.join(", ")
+    parts.join(", ")
 }
 
 fn find<'a>(status: &'a PodStatus, name: &str) -> Option<&'a ContainerStatus> {
@@ -174,27 +178,27 @@ fn containers_ready(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     for container in sidecars.chain(&spec(inputs.pod).containers) {
         match find(status, &container.name) {
             None => unknown.push(container.name.as_str()),
-            Some(one) if !one.ready => unready.push(container.name.as_str()),
+            Some(container_status) if !container_status.ready => unready.push(container.name.as_str()),
             Some(_) => {}
         }
     }
     match status.phase.as_deref() {
-        Some("Succeeded") if unknown.is_empty() => return ConditionState::bad(TYPE, "PodCompleted", String::new()),
-        Some("Failed") => return ConditionState::bad(TYPE, "PodFailed", String::new()),
+        Some("Succeeded") if unknown.is_empty() => return ConditionState::unmet(TYPE, "PodCompleted", String::new()),
+        Some("Failed") => return ConditionState::unmet(TYPE, "PodFailed", String::new()),
         _ => {}
     }
-    let message = problems(&unknown, &unready, "unready");
+    let message = problem_message(&unknown, &unready, "unready");
     if message.is_empty() {
         ConditionState::met(TYPE)
     } else {
-        ConditionState::bad(TYPE, "ContainersNotReady", message)
+        ConditionState::unmet(TYPE, "ContainersNotReady", message)
     }
 }
 
 fn ready(inputs: &Inputs<'_>, others: &[PodCondition], containers: &ConditionState) -> ConditionState {
     const TYPE: &str = "Ready";
     if !containers.status {
-        return ConditionState::bad(TYPE, containers.reason, containers.message.clone());
+        return ConditionState::unmet(TYPE, containers.reason, containers.message.clone());
     }
     let gates = spec(inputs.pod).readiness_gates.as_deref().unwrap_or_default();
     let mut problems = Vec::new();
@@ -212,7 +216,7 @@ fn ready(inputs: &Inputs<'_>, others: &[PodCondition], containers: &ConditionSta
     if problems.is_empty() {
         ConditionState::met(TYPE)
     } else {
-        ConditionState::bad(TYPE, "ReadinessGatesNotReady", problems.join(", "))
+        ConditionState::unmet(TYPE, "ReadinessGatesNotReady", problems.join(", "))
     }
 }
 
@@ -220,11 +224,12 @@ fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     const TYPE: &str = "Initialized";
     let (mut unknown, mut incomplete) = (Vec::new(), Vec::new());
     for container in view::init_containers(inputs.pod) {
-        let Some(one) = find(status, &container.name) else {
+        let Some(container_status) = find(status, &container.name) else {
             unknown.push(container.name.as_str());
             continue;
         };
-        let done = if view::is_sidecar(container) { one.started == Some(true) } else { one.ready };
+        let done =
+            if view::is_sidecar(container) { container_status.started == Some(true) } else { container_status.ready };
         if !done {
             incomplete.push(container.name.as_str());
         }
@@ -232,16 +237,14 @@ fn initialized(inputs: &Inputs<'_>, status: &PodStatus) -> ConditionState {
     if status.phase.as_deref() == Some("Succeeded") && unknown.is_empty() {
         return ConditionState { type_: TYPE, status: true, reason: "PodCompleted", message: String::new() };
     }
-    let started = status
-        .container_statuses
-        .iter()
-        .flatten()
-        .any(|one| one.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some()));
-    let message = problems(&unknown, &incomplete, "incomplete");
+    let started = status.container_statuses.iter().flatten().any(|container_status| {
+        container_status.state.as_ref().is_some_and(|state| state.running.is_some() || state.terminated.is_some())
+    });
+    let message = problem_message(&unknown, &incomplete, "incomplete");
     let is_restart = restart::can_restart_all(inputs.pod) && was_true(inputs, TYPE);
     if started || is_restart || message.is_empty() {
         ConditionState::met(TYPE)
     } else {
-        ConditionState::bad(TYPE, "ContainersNotInitialized", message)
+        ConditionState::unmet(TYPE, "ContainersNotInitialized", message)
     }
 }

@@ -30,7 +30,7 @@ pub struct Inputs<'a> {
     pub failures: &'a HashMap<String, StartFailure>,
     /// The latest probe results.
     pub probes: &'a Results,
-    /// The Pod will not run again, whatever its policy.
+    /// The Pod will not run again, regardless of its restart policy.
     pub terminal: bool,
     /// Addresses of the node.
     pub node_ips: &'a [String],
@@ -45,7 +45,7 @@ pub fn time(at: Timestamp) -> Time {
     Time(Timestamp::from_second(at.as_second()).unwrap_or(at))
 }
 
-fn nanos(at: i64) -> Option<Time> {
+fn time_from_nanos(at: i64) -> Option<Time> {
     (at > 0).then(|| Timestamp::from_nanosecond(i128::from(at)).ok()).flatten().map(time)
 }
 
@@ -62,19 +62,23 @@ pub fn generate(inputs: &Inputs<'_>) -> PodStatus {
     let ephemeral = view::ephemeral_containers(pod);
     if !was_rejected(inputs) {
         status.container_statuses =
-            some(containers(inputs, Role::Regular, &spec(pod).containers, previous.container_statuses.as_deref()));
+            non_empty(containers(inputs, Role::Regular, &spec(pod).containers, previous.container_statuses.as_deref()));
         status.init_container_statuses =
-            some(containers(inputs, Role::Init, inits, previous.init_container_statuses.as_deref()));
-        status.ephemeral_container_statuses =
-            some(containers(inputs, Role::Ephemeral, &ephemeral, previous.ephemeral_container_statuses.as_deref()));
+            non_empty(containers(inputs, Role::Init, inits, previous.init_container_statuses.as_deref()));
+        status.ephemeral_container_statuses = non_empty(containers(
+            inputs,
+            Role::Ephemeral,
+            &ephemeral,
+            previous.ephemeral_container_statuses.as_deref(),
+        ));
     }
 
-    let phase = settle_phase(inputs, phase(inputs, &status));
-    addresses(inputs, &phase, &mut status);
+    let phase = keep_terminal_phase(inputs, phase(inputs, &status));
+    set_addresses(inputs, &phase, &mut status);
     if Some(phase.as_str()) == previous.phase.as_deref() {
-        let known = pod.status.as_ref();
-        status.reason = previous.reason.clone().or_else(|| known.and_then(|known| known.reason.clone()));
-        status.message = previous.message.clone().or_else(|| known.and_then(|known| known.message.clone()));
+        let stored = pod.status.as_ref();
+        status.reason = previous.reason.clone().or_else(|| stored.and_then(|stored| stored.reason.clone()));
+        status.message = previous.message.clone().or_else(|| stored.and_then(|stored| stored.message.clone()));
     }
     status.phase = Some(phase);
     mark_ready(inputs, &mut status);
@@ -88,15 +92,15 @@ fn was_rejected(inputs: &Inputs<'_>) -> bool {
     view::phase(inputs.pod) == "Failed" && reported.is_none_or(Vec::is_empty) && inputs.state.containers.is_empty()
 }
 
-fn some<T>(list: Vec<T>) -> Option<Vec<T>> {
+fn non_empty<T>(list: Vec<T>) -> Option<Vec<T>> {
     (!list.is_empty()).then_some(list)
 }
 
 /// A finished Pod stays finished.
-fn settle_phase(inputs: &Inputs<'_>, phase: String) -> String {
-    let known = view::phase(inputs.pod);
-    if view::is_terminal_phase(known) {
-        return known.to_owned();
+fn keep_terminal_phase(inputs: &Inputs<'_>, phase: String) -> String {
+    let stored = view::phase(inputs.pod);
+    if view::is_terminal_phase(stored) {
+        return stored.to_owned();
     }
     match inputs.previous.phase.as_deref() {
         Some(previous) if view::is_terminal_phase(previous) => previous.to_owned(),
@@ -104,13 +108,13 @@ fn settle_phase(inputs: &Inputs<'_>, phase: String) -> String {
     }
 }
 
-fn addresses(inputs: &Inputs<'_>, phase: &str, status: &mut PodStatus) {
+fn set_addresses(inputs: &Inputs<'_>, phase: &str, status: &mut PodStatus) {
     let Inputs { pod, state, previous, node_ips, .. } = *inputs;
     status.host_ip = node_ips.first().cloned();
-    status.host_ips = some(node_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect());
+    status.host_ips = non_empty(node_ips.iter().map(|ip| HostIP { ip: ip.clone() }).collect());
     let ips = if view::host_network(pod) { node_ips } else { state.ips() };
-    // Only a Pod that will not run again keeps its last address. Another Pod may have it by now, and network policies would
-    // take one for the other.
+    // Only a Pod that will not run again keeps its last address. Another Pod may have it by now, and network policies
+    // would confuse the two.
     if ips.is_empty()
         && (inputs.terminal || view::is_terminal_phase(phase) || pod.metadata.deletion_timestamp.is_some())
     {
@@ -118,7 +122,7 @@ fn addresses(inputs: &Inputs<'_>, phase: &str, status: &mut PodStatus) {
         status.pod_ips = previous.pod_ips.clone();
     } else {
         status.pod_ip = ips.first().cloned();
-        status.pod_ips = some(ips.iter().map(|ip| PodIP { ip: ip.clone() }).collect());
+        status.pod_ips = non_empty(ips.iter().map(|ip| PodIP { ip: ip.clone() }).collect());
     }
 }
 
@@ -130,17 +134,17 @@ fn containers(
 ) -> Vec<ContainerStatus> {
     let previous: BTreeMap<&str, &ContainerStatus> =
         previous.unwrap_or_default().iter().map(|status| (status.name.as_str(), status)).collect();
-    let all = specs
+    let statuses = specs
         .iter()
-        .map(|container| one_container(inputs, role, container, previous.get(container.name.as_str()).copied()));
-    let mut all: Vec<ContainerStatus> = all.collect();
+        .map(|container| container_status(inputs, role, container, previous.get(container.name.as_str()).copied()));
+    let mut statuses: Vec<ContainerStatus> = statuses.collect();
     if role != Role::Init {
-        all.sort_by(|a, b| a.name.cmp(&b.name));
+        statuses.sort_by(|a, b| a.name.cmp(&b.name));
     }
-    all
+    statuses
 }
 
-fn one_container(
+fn container_status(
     inputs: &Inputs<'_>,
     role: Role,
     container: &Container,
@@ -151,8 +155,8 @@ fn one_container(
     let mut status = match runs.next() {
         Some(latest) => {
             let mut status = from_run(inputs, container, latest, old);
-            if let Some(before) = runs.next() {
-                status.last_state = Some(state_of(inputs, before));
+            if let Some(previous_run) = runs.next() {
+                status.last_state = Some(container_state(inputs, previous_run));
             } else if let Some(old) = old {
                 status.last_state = old.last_state.clone();
             }
@@ -160,18 +164,18 @@ fn one_container(
         }
         None => without_run(inputs, container, old),
     };
-    status.volume_mounts = some(mounts(container, state.latest(&container.name)));
-    if role == Role::Init && settled_init(inputs, container, &mut status) {
+    status.volume_mounts = non_empty(mounts(container, state.latest(&container.name)));
+    if role == Role::Init && settle_init_container(inputs, container, &mut status) {
         return status;
     }
     if role != Role::Ephemeral || state.latest(&container.name).is_none() {
-        waiting_for_start(inputs, container, &mut status);
+        apply_start_failure(inputs, container, &mut status);
     }
     status
 }
 
 /// Reports a container that could not be started as waiting, with the cause.
-fn waiting_for_start(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) {
+fn apply_start_failure(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) {
     let Some(failure) = inputs.failures.get(&container.name) else { return };
     if !restart::is_due(inputs.pod, container, inputs.state) {
         return;
@@ -185,12 +189,12 @@ fn waiting_for_start(inputs: &Inputs<'_>, container: &Container, status: &mut Co
 }
 
 /// Whether an init container has completed, or must have because a regular container exists.
-fn settled_init(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) -> bool {
+fn settle_init_container(inputs: &Inputs<'_>, container: &Container, status: &mut ContainerStatus) -> bool {
     match inputs.state.latest(&container.name) {
         Some(latest) => latest.stage == Stage::Exited && latest.exit_code == 0,
         None => {
-            let waits = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
-            if !waits || view::is_sidecar(container) || !restart::has_regular_container(inputs.pod, inputs.state) {
+            let is_waiting = status.state.as_ref().is_some_and(|state| state.waiting.is_some());
+            if !is_waiting || view::is_sidecar(container) || !restart::has_regular_container(inputs.pod, inputs.state) {
                 return false;
             }
             let terminated = ContainerStateTerminated {
@@ -236,21 +240,22 @@ fn default_waiting(inputs: &Inputs<'_>) -> ContainerState {
 
 /// The runtime has no container of that name (yet, or any more).
 fn without_run(inputs: &Inputs<'_>, container: &Container, old: Option<&ContainerStatus>) -> ContainerStatus {
-    let fresh = ContainerStatus {
+    let initial = ContainerStatus {
         name: container.name.clone(),
         image: container.image.clone().unwrap_or_default(),
         state: Some(default_waiting(inputs)),
         ..ContainerStatus::default()
     };
-    let Some(old) = old else { return fresh };
+    let Some(old) = old else { return initial };
     let old_state = old.state.clone().unwrap_or_default();
     if conditions::were_all_restarting(inputs) && old.container_id.is_some() {
-        return removed_for_restart(fresh, old);
+        return removed_for_restart(initial, old);
     }
     if old_state.terminated.is_some() {
         return old.clone();
     }
-    let mut status = ContainerStatus { restart_count: old.restart_count, last_state: old.last_state.clone(), ..fresh };
+    let mut status =
+        ContainerStatus { restart_count: old.restart_count, last_state: old.last_state.clone(), ..initial };
     let has_last = status.last_state.as_ref().is_some_and(|last| last.terminated.is_some());
     if old_state.running.is_some() && !has_last {
         // The container was running and has disappeared, so its exit code is unknown.
@@ -270,7 +275,7 @@ fn without_run(inputs: &Inputs<'_>, container: &Container, old: Option<&Containe
     status
 }
 
-fn removed_for_restart(fresh: ContainerStatus, old: &ContainerStatus) -> ContainerStatus {
+fn removed_for_restart(initial: ContainerStatus, old: &ContainerStatus) -> ContainerStatus {
     let reason = Some(RESTARTING_ALL.to_owned());
     let message = Some("The container is removed because RestartAllContainers in place".to_owned());
     let waiting = ContainerStateWaiting { reason: reason.clone(), message: message.clone() };
@@ -279,7 +284,7 @@ fn removed_for_restart(fresh: ContainerStatus, old: &ContainerStatus) -> Contain
         state: Some(ContainerState { waiting: Some(waiting), ..ContainerState::default() }),
         last_state: Some(ContainerState { terminated: Some(terminated), ..ContainerState::default() }),
         restart_count: old.restart_count + 1,
-        ..fresh
+        ..initial
     }
 }
 
@@ -299,8 +304,8 @@ fn from_run(
         image_id: run.image_ref.clone(),
         container_id: Some(container_id(inputs, run)),
         restart_count: i32::try_from(run.annotated.restart_count).unwrap_or(i32::MAX),
-        state: Some(state_of(inputs, run)),
-        resources: resources_in_force(inputs, container, run, old),
+        state: Some(container_state(inputs, run)),
+        resources: actual_resources(inputs, container, run, old),
         user: run.user.clone(),
         allocated_resources: container.resources.as_ref().and_then(|resources| resources.requests.clone()),
         ..ContainerStatus::default()
@@ -324,7 +329,7 @@ fn from_run(
 /// The allocated resources, unless the container still runs with those reported before.
 ///
 /// If the runtime does not report a running container's resources, there are none: the API server then rejects resizes.
-fn resources_in_force(
+fn actual_resources(
     inputs: &Inputs<'_>,
     container: &Container,
     run: &Observed,
@@ -333,18 +338,18 @@ fn resources_in_force(
     if run.stage == Stage::Running && run.enforced.is_none() {
         return None;
     }
-    let is_ephemeral = || spec(inputs.pod).ephemeral_containers.iter().flatten().any(|one| one.name == container.name);
+    let is_ephemeral = || spec(inputs.pod).ephemeral_containers.iter().flatten().any(|c| c.name == container.name);
     if resize::outdated(inputs.pod, container, run).is_empty() || is_ephemeral() {
         return container.resources.clone();
     }
     old.and_then(|old| old.resources.clone())
 }
 
-fn state_of(inputs: &Inputs<'_>, run: &Observed) -> ContainerState {
+fn container_state(inputs: &Inputs<'_>, run: &Observed) -> ContainerState {
     let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     match run.stage {
         Stage::Running => ContainerState {
-            running: Some(ContainerStateRunning { started_at: nanos(run.started_at) }),
+            running: Some(ContainerStateRunning { started_at: time_from_nanos(run.started_at) }),
             ..ContainerState::default()
         },
         Stage::Exited => ContainerState {
@@ -353,8 +358,8 @@ fn state_of(inputs: &Inputs<'_>, run: &Observed) -> ContainerState {
                 exit_code: run.exit_code,
                 reason: text(&run.reason),
                 message: text(&run.message),
-                started_at: nanos(run.started_at),
-                finished_at: nanos(run.finished_at),
+                started_at: time_from_nanos(run.started_at),
+                finished_at: time_from_nanos(run.finished_at),
                 ..ContainerStateTerminated::default()
             }),
             ..ContainerState::default()
@@ -373,18 +378,18 @@ fn mark_ready(inputs: &Inputs<'_>, status: &mut PodStatus) {
         (Role::Init, status.init_container_statuses.as_mut(), previous.init_container_statuses.as_deref()),
     ];
     for (role, section, old) in sections {
-        for one in section.into_iter().flatten() {
-            let Some((_, container)) = view::container(inputs.pod, &one.name) else { continue };
-            let old = old.and_then(|all| all.iter().find(|old| old.name == one.name));
-            mark_one(inputs, role, &container, one, old);
+        for container_status in section.into_iter().flatten() {
+            let Some((_, container)) = view::container(inputs.pod, &container_status.name) else { continue };
+            let old = old.and_then(|statuses| statuses.iter().find(|old| old.name == container_status.name));
+            mark_container_ready(inputs, role, &container, container_status, old);
         }
     }
-    for one in status.ephemeral_container_statuses.iter_mut().flatten() {
-        one.ready = false;
+    for container_status in status.ephemeral_container_statuses.iter_mut().flatten() {
+        container_status.ready = false;
     }
 }
 
-fn mark_one(
+fn mark_container_ready(
     inputs: &Inputs<'_>,
     role: Role,
     container: &Container,
@@ -404,7 +409,7 @@ fn mark_one(
         status.started = Some(false);
         return;
     };
-    // After a kubelet restart, the previous values hold until a probe has a result.
+    // After a kubelet restart, the previous values apply until a probe has a result.
     let old = old.filter(|old| old.container_id == status.container_id);
     let started = match inputs.probes.startup(&run.id) {
         Some(result) => result,
@@ -424,14 +429,14 @@ struct PhaseCounts {
     waiting: usize,
     running: usize,
     stopped: usize,
-    stopped_for_good: usize,
+    stopped_permanently: usize,
     succeeded: usize,
     unknown: usize,
 }
 
 fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
     let pod = inputs.pod;
-    let all: HashMap<&str, &ContainerStatus> = status
+    let statuses: HashMap<&str, &ContainerStatus> = status
         .container_statuses
         .iter()
         .chain(status.init_container_statuses.iter())
@@ -443,8 +448,9 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
     let mut pending_sidecar = false;
 
     for container in view::init_containers(pod) {
-        let state = all.get(container.name.as_str()).and_then(|status| status.state.clone()).unwrap_or_default();
-        let last = all.get(container.name.as_str()).and_then(|status| status.last_state.clone()).unwrap_or_default();
+        let state = statuses.get(container.name.as_str()).and_then(|status| status.state.clone()).unwrap_or_default();
+        let last =
+            statuses.get(container.name.as_str()).and_then(|status| status.last_state.clone()).unwrap_or_default();
         if view::is_sidecar(container) {
             if state.running.is_some() {
                 counts.running += 1;
@@ -461,14 +467,14 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
         let terminal_state =
             state.terminated.as_ref().or(if state.waiting.is_some() { last.terminated.as_ref() } else { None });
         match terminal_state {
-            Some(end) if end.exit_code == 0 => {}
-            Some(end) if !will_restart(inputs, container, end) => return "Failed".into(),
+            Some(terminated) if terminated.exit_code == 0 => {}
+            Some(terminated) if !will_restart(inputs, container, terminated) => return "Failed".into(),
             Some(_) => {}
             None => pending_init = true,
         }
     }
     for container in &spec(pod).containers {
-        count(inputs, container, all.get(container.name.as_str()).copied(), &mut counts);
+        count(inputs, container, statuses.get(container.name.as_str()).copied(), &mut counts);
     }
     let initialized = restart::is_initialized(pod, inputs.state);
     if pending_init || (pending_sidecar && !initialized) || counts.waiting > 0 {
@@ -484,14 +490,14 @@ fn phase(inputs: &Inputs<'_>, status: &PodStatus) -> String {
         return "Pending".into();
     }
     let terminal_state = if counts.stopped == counts.succeeded { "Succeeded" } else { "Failed" };
-    let for_good = counts.stopped == counts.stopped_for_good || (inputs.terminal && !view::is_static(pod));
-    if for_good { terminal_state.into() } else { "Running".into() }
+    let is_final = counts.stopped == counts.stopped_permanently || (inputs.terminal && !view::is_static(pod));
+    if is_final { terminal_state.into() } else { "Running".into() }
 }
 
-fn will_restart(inputs: &Inputs<'_>, container: &Container, end: &ContainerStateTerminated) -> bool {
-    let with_all = end.reason.as_deref() == Some(RESTARTING_ALL)
+fn will_restart(inputs: &Inputs<'_>, container: &Container, terminated: &ContainerStateTerminated) -> bool {
+    let restarts_all = terminated.reason.as_deref() == Some(RESTARTING_ALL)
         || restart::restart_all_trigger(inputs.pod, inputs.state).is_some();
-    (with_all && !inputs.terminal) || restart::restarts_after(container, spec(inputs.pod), end.exit_code)
+    (restarts_all && !inputs.terminal) || restart::restarts_after(container, spec(inputs.pod), terminated.exit_code)
 }
 
 fn count(inputs: &Inputs<'_>, container: &Container, status: Option<&ContainerStatus>, counts: &mut PhaseCounts) {
@@ -502,22 +508,22 @@ fn count(inputs: &Inputs<'_>, container: &Container, status: Option<&ContainerSt
         return;
     }
     let terminal_state = match (state.terminated.as_ref(), state.waiting.is_some()) {
-        (Some(end), _) => Some(end),
+        (Some(terminated), _) => Some(terminated),
         (None, true) => last.terminated.as_ref(),
         (None, false) => {
             counts.unknown += 1;
             return;
         }
     };
-    let Some(end) = terminal_state else {
+    let Some(terminated) = terminal_state else {
         counts.waiting += 1;
         return;
     };
     counts.stopped += 1;
-    if !will_restart(inputs, container, end) {
-        counts.stopped_for_good += 1;
+    if !will_restart(inputs, container, terminated) {
+        counts.stopped_permanently += 1;
     }
-    if end.exit_code == 0 && state.terminated.is_some() {
+    if terminated.exit_code == 0 && state.terminated.is_some() {
         counts.succeeded += 1;
     }
 }

@@ -45,14 +45,14 @@ fn state(containers: Vec<Observed>) -> PodState {
 }
 
 #[derive(Default)]
-struct World {
+struct Fixture {
     previous: PodStatus,
     failures: HashMap<String, StartFailure>,
     probes: Results,
     terminal: bool,
 }
 
-impl World {
+impl Fixture {
     fn status(&self, pod: &Pod, state: &PodState) -> PodStatus {
         generate(&Inputs {
             pod,
@@ -68,7 +68,7 @@ impl World {
     }
 }
 
-fn shown(status: &PodStatus) -> Value {
+fn to_json(status: &PodStatus) -> Value {
     serde_json::to_value(status).unwrap()
 }
 
@@ -82,10 +82,10 @@ fn triple(status: &str, reason: &str, message: &str) -> (String, String, String)
 }
 
 #[test]
-fn before_anything_runs() {
+fn pod_without_containers_is_pending() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "x"}]}));
-    let status = World::default().status(&pod, &PodState::default());
-    let json = shown(&status);
+    let status = Fixture::default().status(&pod, &PodState::default());
+    let json = to_json(&status);
     assert_eq!(json["phase"], "Pending");
     assert_eq!(json["containerStatuses"][0]["state"], json!({"waiting": {"reason": "ContainerCreating"}}));
     assert_eq!((json["hostIP"].as_str(), json["qosClass"].as_str()), (Some("192.0.2.1"), Some("BestEffort")));
@@ -104,8 +104,8 @@ fn before_anything_runs() {
 #[test]
 fn running_and_ready() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "x"}]}));
-    let status = World::default().status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
-    let json = shown(&status);
+    let status = Fixture::default().status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
+    let json = to_json(&status);
     assert_eq!((json["phase"].as_str(), json["podIP"].as_str()), (Some("Running"), Some("10.0.0.2")));
     let container = &json["containerStatuses"][0];
     assert_eq!(container["containerID"], "containerd://1");
@@ -118,28 +118,28 @@ fn running_and_ready() {
 #[test]
 fn readiness_waits_for_its_probe() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "x", "readinessProbe": {"tcpSocket": {"port": 1}}}]}));
-    let mut world = World::default();
+    let mut fixture = Fixture::default();
     let running = state(vec![run("a", "1", Stage::Running, 0)]);
-    assert_eq!(condition(&world.status(&pod, &running), "Ready").0, "False");
-    world.probes.set(Outcome { container_id: "1".into(), kind: Kind::Readiness, success: true });
-    let ready = world.status(&pod, &running);
+    assert_eq!(condition(&fixture.status(&pod, &running), "Ready").0, "False");
+    fixture.probes.set(Outcome { container_id: "1".into(), kind: Kind::Readiness, success: true });
+    let ready = fixture.status(&pod, &running);
     assert_eq!(condition(&ready, "Ready").0, "True");
     // A restarted kubelet has no probe results yet, so ready containers stay ready.
-    let restarted = World { previous: ready, ..World::default() };
+    let restarted = Fixture { previous: ready, ..Fixture::default() };
     assert_eq!(condition(&restarted.status(&pod, &running), "Ready").0, "True");
 }
 
 #[test]
 fn a_container_in_backoff() {
     let pod = pod(json!({"restartPolicy": "Always", "containers": [{"name": "a", "image": "x"}]}));
-    let mut world = World::default();
-    world
+    let mut fixture = Fixture::default();
+    fixture
         .failures
         .insert("a".into(), StartFailure { reason: "CrashLoopBackOff".into(), message: "back-off 10s".into() });
     let mut crashed = run("a", "2", Stage::Exited, 3);
     crashed.annotated.restart_count = 1;
-    let status = world.status(&pod, &state(vec![crashed, run("a", "1", Stage::Exited, 3)]));
-    let container = &shown(&status)["containerStatuses"][0];
+    let status = fixture.status(&pod, &state(vec![crashed, run("a", "1", Stage::Exited, 3)]));
+    let container = &to_json(&status)["containerStatuses"][0];
     assert_eq!(container["state"], json!({"waiting": {"reason": "CrashLoopBackOff", "message": "back-off 10s"}}));
     assert_eq!(container["lastState"]["terminated"]["containerID"], "containerd://2");
     assert_eq!(container["restartCount"], 1);
@@ -147,7 +147,7 @@ fn a_container_in_backoff() {
 }
 
 #[test]
-fn phases_of_pods_that_end() {
+fn phase_after_container_exit() {
     for (policy, code, phase) in [
         ("Never", 0, "Succeeded"),
         ("Never", 1, "Failed"),
@@ -156,13 +156,13 @@ fn phases_of_pods_that_end() {
         ("Always", 0, "Running"),
     ] {
         let pod = pod(json!({"restartPolicy": policy, "containers": [{"name": "a", "image": "x"}]}));
-        let status = World::default().status(&pod, &state(vec![run("a", "1", Stage::Exited, code)]));
+        let status = Fixture::default().status(&pod, &state(vec![run("a", "1", Stage::Exited, code)]));
         assert_eq!(status.phase.as_deref(), Some(phase), "{policy} after {code}");
     }
     let pod = pod(json!({"restartPolicy": "Always", "containers": [{"name": "a", "image": "x"}]}));
-    let deleted = World { terminal: true, ..World::default() };
+    let deleted = Fixture { terminal: true, ..Fixture::default() };
     let status = deleted.status(&pod, &state(vec![run("a", "1", Stage::Exited, 143)]));
-    assert_eq!(status.phase.as_deref(), Some("Failed"), "it was stopped for good");
+    assert_eq!(status.phase.as_deref(), Some("Failed"), "it will not be restarted");
     assert_eq!(condition(&status, "Ready"), triple("False", "PodFailed", ""));
 }
 
@@ -170,66 +170,66 @@ fn phases_of_pods_that_end() {
 fn a_finished_pod_stays_finished() {
     let mut pod = pod(json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": "x"}]}));
     pod.status = Some(PodStatus { phase: Some("Succeeded".into()), ..PodStatus::default() });
-    assert_eq!(World::default().status(&pod, &PodState::default()).phase.as_deref(), Some("Succeeded"));
+    assert_eq!(Fixture::default().status(&pod, &PodState::default()).phase.as_deref(), Some("Succeeded"));
 }
 
 #[test]
-fn init_containers_hold_the_phase() {
+fn init_containers_keep_the_pod_pending() {
     let pod = pod(
         json!({"restartPolicy": "Never", "initContainers": [{"name": "i", "image": "x"}], "containers": [{"name": "a", "image": "x"}]}),
     );
-    let world = World::default();
-    let running = world.status(&pod, &state(vec![run("i", "1", Stage::Running, 0)]));
+    let fixture = Fixture::default();
+    let running = fixture.status(&pod, &state(vec![run("i", "1", Stage::Running, 0)]));
     assert_eq!(running.phase.as_deref(), Some("Pending"));
-    assert_eq!(shown(&running)["containerStatuses"][0]["state"]["waiting"]["reason"], "PodInitializing");
+    assert_eq!(to_json(&running)["containerStatuses"][0]["state"]["waiting"]["reason"], "PodInitializing");
     assert_eq!(
         condition(&running, "Initialized"),
         triple("False", "ContainersNotInitialized", "containers with incomplete status: [i]")
     );
-    let failed = world.status(&pod, &state(vec![run("i", "1", Stage::Exited, 1)]));
+    let failed = fixture.status(&pod, &state(vec![run("i", "1", Stage::Exited, 1)]));
     assert_eq!(failed.phase.as_deref(), Some("Failed"));
-    let done = world.status(&pod, &state(vec![run("i", "1", Stage::Exited, 0), run("a", "2", Stage::Running, 0)]));
+    let done = fixture.status(&pod, &state(vec![run("i", "1", Stage::Exited, 0), run("a", "2", Stage::Running, 0)]));
     assert_eq!((done.phase.as_deref(), condition(&done, "Initialized").0.as_str()), (Some("Running"), "True"));
-    let forgotten = world.status(&pod, &state(vec![run("a", "2", Stage::Running, 0)]));
-    assert_eq!(shown(&forgotten)["initContainerStatuses"][0]["state"]["terminated"]["reason"], "Completed");
+    let init_removed = fixture.status(&pod, &state(vec![run("a", "2", Stage::Running, 0)]));
+    assert_eq!(to_json(&init_removed)["initContainerStatuses"][0]["state"]["terminated"]["reason"], "Completed");
 }
 
 #[test]
 fn a_container_that_vanished_is_not_pending() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "x"}]}));
-    let before = World::default().status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
-    let world = World { previous: before, ..World::default() };
-    let container = &shown(&world.status(&pod, &state(Vec::new())))["containerStatuses"][0];
+    let before = Fixture::default().status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
+    let fixture = Fixture { previous: before, ..Fixture::default() };
+    let container = &to_json(&fixture.status(&pod, &state(Vec::new())))["containerStatuses"][0];
     assert_eq!(container["lastState"]["terminated"]["reason"], "ContainerStatusUnknown");
     assert_eq!(container["restartCount"], 1);
 }
 
 #[test]
-fn the_time_of_a_condition_is_that_of_its_change() {
+fn transition_time_changes_only_with_the_status() {
     let pod = pod(json!({"containers": [{"name": "a", "image": "x"}]}));
-    let first = World::default().status(&pod, &PodState::default());
+    let first = Fixture::default().status(&pod, &PodState::default());
     let old = Timestamp::from_second(7).unwrap();
     let mut previous = first;
     previous.conditions.iter_mut().flatten().for_each(|condition| condition.last_transition_time = Some(time(old)));
-    let world = World { previous, ..World::default() };
-    let status = world.status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
-    let at = |type_: &str| {
-        let all = status.conditions.as_deref().unwrap();
-        all.iter().find(|condition| condition.type_ == type_).unwrap().last_transition_time.clone().unwrap().0
+    let fixture = Fixture { previous, ..Fixture::default() };
+    let status = fixture.status(&pod, &state(vec![run("a", "1", Stage::Running, 0)]));
+    let transition_time = |type_: &str| {
+        let conditions = status.conditions.as_deref().unwrap();
+        conditions.iter().find(|condition| condition.type_ == type_).unwrap().last_transition_time.clone().unwrap().0
     };
-    assert_eq!((at("PodScheduled"), at("Ready").as_second()), (old, 100));
+    assert_eq!((transition_time("PodScheduled"), transition_time("Ready").as_second()), (old, 100));
 }
 
 #[test]
-fn conditions_of_others_are_kept_and_gates_count() {
+fn foreign_conditions_are_kept_and_readiness_gates_apply() {
     let mut pod =
         pod(json!({"readinessGates": [{"conditionType": "x/y"}], "containers": [{"name": "a", "image": "x"}]}));
     let running = state(vec![run("a", "1", Stage::Running, 0)]);
-    let closed = World::default().status(&pod, &running);
+    let closed = Fixture::default().status(&pod, &running);
     let text = "corresponding condition of pod readiness gate \"x/y\" does not exist.";
     assert_eq!(condition(&closed, "Ready"), triple("False", "ReadinessGatesNotReady", text));
     pod.status = serde_json::from_value(json!({"conditions": [{"type": "x/y", "status": "True"}]})).unwrap();
-    let open = World::default().status(&pod, &running);
+    let open = Fixture::default().status(&pod, &running);
     assert_eq!((condition(&open, "Ready").0, condition(&open, "x/y").0), ("True".into(), "True".into()));
 }
 
@@ -238,8 +238,8 @@ fn a_rejected_pod_keeps_its_reason_after_a_kubelet_restart() {
     let mut pod = pod(json!({"initContainers": [{"name": "i"}], "containers": [{"name": "c"}]}));
     let previous: PodStatus = serde_json::from_value(json!({"phase": "Failed", "reason": "AppArmor"})).unwrap();
     pod.status = Some(previous.clone());
-    let world = World { previous, terminal: true, ..World::default() };
-    let status = world.status(&pod, &PodState { sandboxes: vec![], containers: vec![] });
+    let fixture = Fixture { previous, terminal: true, ..Fixture::default() };
+    let status = fixture.status(&pod, &PodState { sandboxes: vec![], containers: vec![] });
     assert_eq!((status.phase.as_deref(), status.reason.as_deref()), (Some("Failed"), Some("AppArmor")));
     assert_eq!((status.container_statuses, status.init_container_statuses), (None, None));
 }
@@ -276,7 +276,7 @@ fn a_pod_keeps_running_while_all_its_containers_restart() {
     let mut status = PodStatus::default();
     for (containers, restarting, restart_count) in steps {
         status = status_after(&pod, &state(containers), &status);
-        let condition = |type_| &status.conditions.iter().flatten().find(|one| one.type_ == type_).unwrap().status;
+        let condition = |type_| &status.conditions.iter().flatten().find(|c| c.type_ == type_).unwrap().status;
         assert_eq!([condition("AllContainersRestarting"), condition("Initialized")], [restarting, "True"]);
         assert_eq!(status.phase.as_deref(), Some("Running"));
         assert_eq!(status.container_statuses.as_ref().unwrap()[0].restart_count, restart_count);

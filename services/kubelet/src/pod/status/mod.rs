@@ -3,7 +3,7 @@
 pub mod conditions;
 mod generate;
 pub mod reporter;
-pub(super) mod written;
+pub(super) mod write_tracker;
 
 pub use super::failure::StartFailure;
 pub use generate::*;

@@ -3,8 +3,8 @@
 //! A worker must not wait for the API server, because containers are restarted even while the control plane is down.
 //! This actor holds the newest unwritten status of each Pod and retries it, with one request in flight per Pod.
 
-use super::conditions::{RESIZE, is_kubelet_disruption, is_kubelet_owned};
-use super::written::Written;
+use super::conditions::{RESIZE_TYPES, is_kubelet_disruption, is_kubelet_owned};
+use super::write_tracker::WriteTracker;
 use crate::api::Pods;
 use crate::error::{Error, Result};
 use crate::pod::desired::Desired;
@@ -32,7 +32,7 @@ pub struct Target {
 
 impl Target {
     /// The Pod itself or its mirror Pod, or `None` if it has no object in the API.
-    pub fn of(desired: &Desired) -> Option<Self> {
+    pub fn for_pod(desired: &Desired) -> Option<Self> {
         let pod = match &desired.mirror {
             Some(mirror) => mirror,
             None if view::is_static(&desired.pod) => return None,
@@ -55,10 +55,10 @@ pub struct Report {
     pub status: PodStatus,
     /// The span of the sync that produced the status.
     pub span: tracing::Span,
-    /// The Pod is gone from this node: delete it after its status is written.
+    /// The Pod has been removed from this node: delete it after its status is written.
     pub delete: bool,
     /// Where the outcome is recorded.
-    pub written: Written,
+    pub written: WriteTracker,
     /// The report's sequence number in `written`.
     pub number: u64,
 }
@@ -74,7 +74,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Writes through this API.
+    /// Starts the reporter, which writes through `pods`.
     pub fn start(pods: Option<Arc<dyn Pods>>) -> Self {
         let address = pods.map(|pods| {
             let limits = Limits { mailbox: 4096, ..Limits::default() };
@@ -95,7 +95,7 @@ impl Reporter {
     }
 }
 
-/// The actor.
+/// The actor that writes statuses.
 struct Writer {
     pods: Arc<dyn Pods>,
     slots: HashMap<String, Slot>,
@@ -132,17 +132,19 @@ impl Handler<Report> for Writer {
 impl Writer {
     fn write(&mut self, report: Report, ctx: &mut Context<Self>) {
         let (pods, span) = (self.pods.clone(), report.span.clone());
-        let done = write_until_done(pods, report).instrument(span).into_actor(self);
-        ctx.spawn(done.map(|uid, writer, ctx| match writer.slots.get_mut(&uid).and_then(|slot| slot.waiting.take()) {
-            Some(next) => writer.write(next, ctx),
-            None => {
-                writer.slots.remove(&uid);
-            }
-        }));
+        let write = write_until_done(pods, report).instrument(span).into_actor(self);
+        ctx.spawn(write.map(
+            |uid, writer, ctx| match writer.slots.get_mut(&uid).and_then(|slot| slot.waiting.take()) {
+                Some(next) => writer.write(next, ctx),
+                None => {
+                    writer.slots.remove(&uid);
+                }
+            },
+        ));
     }
 }
 
-/// Retries until the API server accepts the status or rejects it for good.
+/// Retries until the API server accepts the status or rejects it permanently.
 async fn write_until_done(pods: Arc<dyn Pods>, report: Report) -> String {
     let revision = try_until_done(&*pods, &report).await;
     report.written.settle(report.number, revision);
@@ -166,18 +168,18 @@ async fn try_until_done(pods: &dyn Pods, report: &Report) -> Option<i64> {
                 tracing::info!(%error, pod = report.target.name, "failed to update Pod status; retrying");
             }
         }
-        tokio::time::sleep(backoff.wait()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 
 async fn write_once(pods: &dyn Pods, report: &Report) -> Result<i64> {
     let Target { namespace, name, uid } = &report.target;
-    let written = pods.patch_status(namespace, name, patch(uid, &report.status)).await;
+    let result = pods.patch_status(namespace, name, patch(uid, &report.status)).await;
     // A terminated Pod is deleted even if its last status was rejected.
-    if report.delete && matches!(written, Ok(_) | Err(Error::Refused(_))) {
+    if report.delete && matches!(result, Ok(_) | Err(Error::Refused(_))) {
         pods.delete_now(namespace, name, uid).await?;
     }
-    let version = written?.metadata.resource_version.unwrap_or_default();
+    let version = result?.metadata.resource_version.unwrap_or_default();
     Ok(version.parse().unwrap_or_default())
 }
 
@@ -210,10 +212,11 @@ fn patch(uid: &str, status: &PodStatus) -> Value {
             }
         }
         // Conditions of other components keep their position and are not written.
-        let owned = conditions.iter().filter(|one| is_kubelet_owned(one) || is_kubelet_disruption(one)).map(condition);
+        let owned = conditions.iter().filter(|c| is_kubelet_owned(c) || is_kubelet_disruption(c)).map(condition);
         // Only a Pod whose spec has changed can have had a resize.
         let was_changed = status.observed_generation.is_some_and(|generation| generation > 1);
-        let finished = RESIZE.iter().filter(|type_| was_changed && !conditions.iter().any(|one| one.type_ == **type_));
+        let finished =
+            RESIZE_TYPES.iter().filter(|type_| was_changed && !conditions.iter().any(|c| c.type_ == **type_));
         let deletions = finished.map(|type_| json!({"type": type_, "$patch": "delete"}));
         fields.insert("conditions".into(), owned.chain(deletions).collect());
         let order: Value = conditions.iter().map(|condition| json!({"type": condition.type_})).collect();
@@ -237,5 +240,15 @@ fn condition(condition: &PodCondition) -> Value {
 impl std::fmt::Debug for Reporter {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Reporter").field("address", &self.address).finish()
+    }
+}
+
+// === Deprecated aliases ===
+
+impl Target {
+    #[doc(hidden)]
+    #[deprecated(note = "renamed to `for_pod`")]
+    pub fn of(desired: &Desired) -> Option<Self> {
+        Self::for_pod(desired)
     }
 }

@@ -1,7 +1,8 @@
 //! The actor of one Pod.
 //!
-//! It owns the Pod's [`PodSyncer`], and lends it to each sync. Probe results and wake-ups that arrive during a sync
-//! update the status at once and schedule another sync. After a panic, the worker restarts from the runtime's state.
+//! It owns the Pod's [`PodSyncer`], and lends it to each sync. Probe results and sync requests that arrive during a
+//! sync update the status immediately and schedule another sync. After a panic, the worker restarts from the runtime's
+//! state.
 
 use super::sync::{Next, PodSyncer};
 use crate::host::Host;
@@ -13,14 +14,14 @@ use std::time::Duration;
 use tokio::sync::watch;
 use trireme_service::actor::{self, Address, Limits};
 
-/// Called when nothing of the Pod is left on the node.
+/// Called when the Pod has been completely removed from the node.
 pub type OnTerminated = Arc<dyn Fn() + Send + Sync>;
 
 /// Requests a sync.
 #[derive(Debug, Clone, Copy)]
-pub struct Wake;
+pub struct SyncRequest;
 
-impl Message for Wake {
+impl Message for SyncRequest {
     type Result = ();
 }
 
@@ -28,15 +29,15 @@ impl Message for Outcome {
     type Result = ();
 }
 
-/// The actor.
+/// The actor that syncs one Pod.
 pub struct Worker {
     host: Arc<Host>,
     desired: watch::Receiver<Desired>,
     syncer: Option<Box<PodSyncer>>,
     results: Results,
-    /// Reaches the sync in progress.
+    /// Passes probe results to the sync in progress.
     updates: watch::Sender<Results>,
-    due: bool,
+    sync_pending: bool,
     timer: Option<SpawnHandle>,
     on_terminated: OnTerminated,
 }
@@ -48,17 +49,17 @@ pub fn spawn(
     desired: watch::Receiver<Desired>,
     on_terminated: OnTerminated,
 ) -> Address<Worker> {
-    let make = move || Worker {
+    let create = move || Worker {
         host: host.clone(),
         desired: desired.clone(),
         syncer: None,
         results: Results::default(),
         updates: watch::Sender::default(),
-        due: false,
+        sync_pending: false,
         timer: None,
         on_terminated: on_terminated.clone(),
     };
-    actor::spawn_instance("pod", name, make, Limits::default())
+    actor::spawn_instance("pod", name, create, Limits::default())
 }
 
 impl Actor for Worker {
@@ -72,10 +73,10 @@ impl Actor for Worker {
     }
 }
 
-impl Handler<Wake> for Worker {
+impl Handler<SyncRequest> for Worker {
     type Result = ();
 
-    fn handle(&mut self, _: Wake, ctx: &mut Self::Context) {
+    fn handle(&mut self, _: SyncRequest, ctx: &mut Self::Context) {
         self.sync(ctx);
     }
 }
@@ -93,11 +94,11 @@ impl Handler<Outcome> for Worker {
 impl Worker {
     fn sync(&mut self, ctx: &mut Context<Self>) {
         let Some(mut syncer) = self.syncer.take() else {
-            self.due = true;
+            self.sync_pending = true;
             self.updates.send_replace(self.results.clone());
             return;
         };
-        self.due = false;
+        self.sync_pending = false;
         if let Some(timer) = self.timer.take() {
             ctx.cancel_future(timer);
         }
@@ -111,23 +112,28 @@ impl Worker {
             let next = syncer.sync(&results, &report).await;
             (syncer, next)
         };
-        ctx.spawn(sync.into_actor(self).map(|(syncer, next), worker, ctx| worker.done(syncer, next, ctx)));
+        ctx.spawn(sync.into_actor(self).map(|(syncer, next), worker, ctx| worker.on_sync_done(syncer, next, ctx)));
     }
 
-    fn done(&mut self, syncer: Box<PodSyncer>, next: Next, ctx: &mut Context<Self>) {
+    fn on_sync_done(&mut self, syncer: Box<PodSyncer>, next: Next, ctx: &mut Context<Self>) {
         self.syncer = Some(syncer);
         if next.finished {
             (self.on_terminated)();
             return;
         }
-        if self.due {
+        if self.sync_pending {
             self.sync(ctx);
-        } else if let Some(after) = next.after {
-            let after = after.max(Duration::from_millis(1));
-            self.timer = Some(ctx.run_later(after, |worker, ctx| {
+        } else if let Some(delay) = next.after {
+            let delay = delay.max(Duration::from_millis(1));
+            self.timer = Some(ctx.run_later(delay, |worker, ctx| {
                 worker.timer = None;
                 worker.sync(ctx);
             }));
         }
     }
 }
+
+// === Deprecated aliases ===
+
+#[doc(hidden)]
+pub use self::SyncRequest as Wake;

@@ -16,9 +16,9 @@ pub(super) fn remaining(pod: &Pod, start: Timestamp) -> Option<Duration> {
 /// Completes when the deadline of the Pod's latest version passes, so that a hook or pull that hangs is interrupted.
 pub(super) async fn expiry(mut desired: watch::Receiver<Desired>, start: Timestamp) {
     loop {
-        let left = remaining(&desired.borrow_and_update().pod, start).unwrap_or(Duration::MAX);
+        let delay = remaining(&desired.borrow_and_update().pod, start).unwrap_or(Duration::MAX);
         tokio::select! {
-            () = tokio::time::sleep(left) => return,
+            () = tokio::time::sleep(delay) => return,
             Ok(()) = desired.changed() => {}
         }
     }

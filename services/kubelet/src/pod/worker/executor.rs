@@ -33,7 +33,8 @@ pub(super) struct Executor {
     host: Arc<Host>,
     restarts: Backoffs,
     pulls: Pulls,
-    /// Locked during `StartContainer`. If that call is cancelled, the runtime records a failed start with exit code 128.
+    /// Locked during `StartContainer`. If that call is cancelled, the runtime records a failed start with exit code
+    /// 128.
     pub(super) starting: Arc<Mutex<()>>,
     pub(super) failures: Failures,
     /// When each container's last back-off event was recorded.
@@ -43,7 +44,7 @@ pub(super) struct Executor {
 impl Executor {
     pub(super) fn new(host: Arc<Host>) -> Self {
         Self {
-            restarts: Backoffs::up_to(host.config.max_restart_backoff),
+            restarts: Backoffs::with_cap(host.config.max_restart_backoff),
             host,
             pulls: Pulls::default(),
             starting: Arc::default(),
@@ -58,18 +59,18 @@ impl Executor {
 
     /// Removes the containers that are in backoff from a plan.
     pub(super) fn apply_backoff(&mut self, pod: &Pod, state: &PodState, plan: &mut Plan, next: &mut Next) {
-        let mut waits = |container: &Container| {
+        let mut is_in_backoff = |container: &Container| {
             // A container that must be killed first is checked after it has exited.
             if state.latest(&container.name).is_some_and(|run| run.stage == Stage::Running) {
                 return false;
             }
             let Some(StartError { failure, retry }) = self.backoff(pod, container, state) else { return false };
             self.failures.insert(container.name.clone(), failure);
-            next.sooner(retry + Duration::from_millis(20));
+            next.requeue_within(retry + Duration::from_millis(20));
             true
         };
-        plan.start.retain(|index| !waits(&spec(pod).containers[*index]));
-        plan.start_init.retain(|index| !waits(&view::init_containers(pod)[*index]));
+        plan.start.retain(|index| !is_in_backoff(&spec(pod).containers[*index]));
+        plan.start_init.retain(|index| !is_in_backoff(&view::init_containers(pod)[*index]));
     }
 
     /// The first half of a plan: stops containers and sets up the sandbox. Returns `None` if nothing is to be started.
@@ -83,7 +84,7 @@ impl Executor {
         let host = self.host.clone();
         if !plan.remove.is_empty() {
             self.failures.clear();
-            next.sooner(Duration::ZERO);
+            next.requeue_within(Duration::ZERO);
             restart_all::reset(&host, pod, state, &plan.remove).await?;
             return Ok(None);
         }
@@ -144,7 +145,7 @@ impl Executor {
         for index in &plan.start_init {
             let container = &view::init_containers(pod)[*index];
             let started = self.start(pod, (Role::Init, container), &sandbox, state, &volumes, next).await;
-            // A later one waits for this one; sidecars restart on their own.
+            // Later init containers wait for this one; sidecars restart on their own.
             if !started && !view::is_sidecar(container) {
                 return;
             }
@@ -165,8 +166,8 @@ impl Executor {
         volumes: &Volumes,
         next: &mut Next,
     ) -> bool {
-        if let Some(end) = last_exit(container, state) {
-            self.restarts.next(&backoff_key(container), end);
+        if let Some(exited_at) = last_exit(container, state) {
+            self.restarts.next(&backoff_key(container), exited_at);
         }
         let (pulls, starting) = (&mut self.pulls, &self.starting);
         match start::start(&self.host, pod, (role, container), sandbox, state, volumes, pulls, starting).await {
@@ -176,7 +177,7 @@ impl Executor {
             }
             Err(StartError { failure, retry }) => {
                 self.failures.insert(container.name.clone(), failure);
-                next.sooner(retry + Duration::from_millis(20));
+                next.requeue_within(retry + Duration::from_millis(20));
                 false
             }
         }
@@ -187,11 +188,11 @@ impl Executor {
         let now = Timestamp::now();
         let is_reported =
             self.backoff_events.get(&container.name).is_some_and(|at| at.elapsed() < BACKOFF_EVENT_INTERVAL);
-        let backed_off = self.backoff_at(pod, container, state, now, is_reported)?;
+        let error = self.backoff_at(pod, container, state, now, is_reported)?;
         if !is_reported {
             self.backoff_events.insert(container.name.clone(), Instant::now());
         }
-        Some(backed_off)
+        Some(error)
     }
 
     fn backoff_at(
@@ -202,28 +203,31 @@ impl Executor {
         now: Timestamp,
         is_reported: bool,
     ) -> Option<StartError> {
-        if let Some(end) = last_exit(container, state)
-            && let Err(not_yet) = self.restarts.check(&backoff_key(container), end, now)
+        if let Some(exited_at) = last_exit(container, state)
+            && let Err(backoff) = self.restarts.check(&backoff_key(container), exited_at, now)
         {
             let pod_name = view::formatted(pod);
             if !is_reported {
                 let event = format!("Back-off restarting failed container {} in pod {pod_name}", container.name);
                 self.host.api.events.pod(pod, Some(&container.name), true, "BackOff", event);
             }
-            let pause = go_duration(not_yet.pause);
-            let message = format!("back-off {pause} restarting failed container={} pod={pod_name}", container.name);
+            let delay = go_duration(backoff.pause);
+            let message = format!("back-off {delay} restarting failed container={} pod={pod_name}", container.name);
             let failure = StartFailure { reason: "CrashLoopBackOff".into(), message };
-            return Some(StartError { failure, retry: not_yet.left });
+            return Some(StartError { failure, retry: backoff.left });
         }
-        let volumes = image_volumes::to_pull(pod, container);
-        volumes.iter().chain([container]).find_map(|image| self.host.puller.pause(pod, image, &self.pulls, is_reported))
+        let volumes = image_volumes::images_to_pull(pod, container);
+        volumes
+            .iter()
+            .chain([container])
+            .find_map(|image| self.host.puller.check_backoff(pod, image, &self.pulls, is_reported))
     }
 
     /// Creates the sandbox once all volumes are ready. The sources of environment variables are fetched meanwhile.
     async fn create_sandbox(&self, pod: &Arc<Pod>, attempt: u32) -> Result<Prepared> {
         let host = &self.host;
-        let (node, starting) = (host.clone(), pod.clone());
-        crate::blocking::run(move || node.cgroups.make(&starting)).await?;
+        let (node, owned_pod) = (host.clone(), pod.clone());
+        crate::blocking::run(move || node.cgroups.make(&owned_pod)).await?;
         let sandbox = async {
             let volumes = host.volume_manager.all(pod).await?;
             Ok((sandbox::create(host, pod, attempt).await?, volumes))

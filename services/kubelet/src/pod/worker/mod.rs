@@ -10,4 +10,9 @@ mod tracker;
 
 #[doc(hidden)]
 pub use actor::OnTerminated as Farewell;
-pub use actor::{OnTerminated, Wake, Worker, spawn};
+pub use actor::{OnTerminated, SyncRequest, Worker, spawn};
+
+// === Deprecated aliases ===
+
+#[allow(deprecated)]
+pub use actor::Wake;

@@ -20,13 +20,13 @@ impl PodSyncer {
         let host = self.host.clone();
         if self.state != WorkerState::Stopped {
             self.state = WorkerState::Stopping;
-            let given = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
+            let ctx = SyncContext { desired, failures: &self.executor.failures, stopping: true, on_probe };
             let state = observe(&host, pod).await?;
             if state.alive().next().is_some() || state.sandboxes.iter().any(|sandbox| sandbox.ready) {
                 let span = self.tracker.trace.span(pod);
-                self.tracker.update(given, &state);
+                self.tracker.update(ctx, &state);
                 let work = kill_all(&host, self.desired.clone(), desired.clone(), &state).instrument(span);
-                self.tracker.during(given, &state, work).await?;
+                self.tracker.report_during(ctx, &state, work).await?;
             }
             let state = observe(&host, pod).await?;
             if state.alive().next().is_some() {
@@ -34,7 +34,7 @@ impl PodSyncer {
             }
             self.tracker.watchers = Watchers::default();
             if desired.rejected.is_none() {
-                self.tracker.report(desired, self.tracker.status(given, &state));
+                self.tracker.report(desired, self.tracker.status(ctx, &state));
             }
             host.stats.forget_probes(view::uid(pod));
             host.volume_manager.tear_down(view::uid(pod)).await?;
@@ -64,14 +64,14 @@ async fn kill_all(
     state: &PodState,
 ) -> Result<()> {
     // The sidecars of a finished Pod get the grace period of its spec.
-    let mut grace = desired.grace();
+    let mut grace = desired.grace_seconds();
     loop {
-        let shorter = updates.wait_for(|newer| newer.grace() < grace);
+        let shorter = updates.wait_for(|newer| newer.grace_seconds() < grace);
         tokio::select! {
             outcome = kill::pod(host, &desired.pod, state, Some(grace)) => return outcome,
             newer = shorter => {
                 let Ok(newer) = newer else { return Err(Error::Cancelled) };
-                grace = newer.grace();
+                grace = newer.grace_seconds();
                 desired = newer.clone();
             }
         }

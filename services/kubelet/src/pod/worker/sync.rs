@@ -36,26 +36,26 @@ pub(super) enum WorkerState {
     Stopped,
 }
 
-/// What the worker is to do next.
+/// What the worker should do next.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Next {
     /// Sync again after this time at the latest.
     pub after: Option<Duration>,
-    /// Nothing of the Pod is left on the node.
+    /// The Pod has been completely removed from the node.
     pub finished: bool,
 }
 
 impl Next {
     const IMMEDIATELY: Self = Self { after: Some(Duration::ZERO), finished: false };
 
-    pub(super) fn sooner(&mut self, after: Duration) {
-        self.after = Some(self.after.map_or(after, |known| known.min(after)));
+    pub(super) fn requeue_within(&mut self, after: Duration) {
+        self.after = Some(self.after.map_or(after, |current| current.min(after)));
     }
 }
 
-/// The longest pause after a failed sync.
+/// The maximum delay after a failed sync.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-const RESIZE_RETRY: Duration = Duration::from_secs(5);
+const RESIZE_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// The bounds of the polling interval for an init container that has just started. The interval grows with its age.
 const INIT_POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(250));
 /// Beyond this age, the exit of an init container is left to the PLEG.
@@ -87,7 +87,7 @@ impl PodSyncer {
         }
     }
 
-    /// Where the worker publishes probe results and wake-ups that arrive during a sync.
+    /// Where the worker publishes probe results and sync requests that arrive during a sync.
     pub(super) fn updates(&self) -> watch::Sender<Results> {
         self.tracker.probes.clone()
     }
@@ -101,7 +101,7 @@ impl PodSyncer {
     pub async fn sync(&mut self, results: &Results, on_probe: &probe::Report) -> Next {
         self.tracker.probes.send_replace(results.clone());
         let desired = self.desired.borrow_and_update().clone();
-        self.tracker.trace.see(&desired.cause);
+        self.tracker.trace.observe_cause(&desired.cause);
         let outcome = if desired.must_stop() || self.state != WorkerState::Running {
             self.stop(&desired, on_probe).await
         } else {
@@ -120,18 +120,18 @@ impl PodSyncer {
                 () = interrupt => Ok(Next::IMMEDIATELY),
             }
         };
-        self.tracker.trace.settle(outcome.as_ref().err());
+        self.tracker.trace.finish(outcome.as_ref().err());
         match outcome {
             Ok(mut next) => {
                 self.failed_syncs = 0;
-                next.sooner(self.host.config.sync_period);
+                next.requeue_within(self.host.config.sync_period);
                 next
             }
             Err(error) => {
-                let pause = exponential(Duration::from_millis(500), MAX_RETRY_DELAY, self.failed_syncs);
+                let delay = exponential(Duration::from_millis(500), MAX_RETRY_DELAY, self.failed_syncs);
                 self.failed_syncs += 1;
                 tracing::info!(pod = view::formatted(&desired.pod), %error, "failed to sync Pod; retrying");
-                Next { after: Some(pause), finished: false }
+                Next { after: Some(delay), finished: false }
             }
         }
     }
@@ -140,9 +140,9 @@ impl PodSyncer {
     async fn run(&mut self, desired: &Desired, on_probe: &probe::Report) -> Result<Next> {
         let pod = &desired.pod;
         let failures = Default::default();
-        let given = SyncContext { desired, failures: &failures, stopping: false, on_probe };
+        let ctx = SyncContext { desired, failures: &failures, stopping: false, on_probe };
         if let Some((reason, message)) = &desired.rejected {
-            self.reject(given, reason, message);
+            self.reject(ctx, reason, message);
             return Ok(Next::IMMEDIATELY);
         }
         if view::is_terminal_phase(self.tracker.previous.phase.as_deref().unwrap_or_default()) {
@@ -161,8 +161,8 @@ impl PodSyncer {
         let mut plan = plan::plan(pod, &state, &self.tracker.probes.borrow());
         self.executor.apply_backoff(pod, &state, &mut plan, &mut next);
         let failures = self.executor.failures.clone();
-        let given = SyncContext { failures: &failures, ..given };
-        let status = self.tracker.status(given, &state);
+        let ctx = SyncContext { failures: &failures, ..ctx };
+        let status = self.tracker.status(ctx, &state);
         if view::is_terminal_phase(status.phase.as_deref().unwrap_or_default()) {
             self.tracker.report(desired, status);
             self.state = WorkerState::Stopping;
@@ -170,18 +170,18 @@ impl PodSyncer {
         }
         if has_work(&plan, &state) {
             self.tracker.report(desired, status);
-            let executed = self.execute(given, plan, state, &mut next).await;
+            let executed = self.execute(ctx, plan, state, &mut next).await;
             state = observe(&self.host, pod).await?;
-            self.tracker.update(SyncContext { failures: &self.executor.failures, ..given }, &state);
-            gc::old_attempts(&self.host, pod, &state).await?;
+            self.tracker.update(SyncContext { failures: &self.executor.failures, ..ctx }, &state);
+            gc::remove_old_attempts(&self.host, pod, &state).await?;
             executed?;
         } else {
             self.executor.forget_failures(&state);
-            self.tracker.update(SyncContext { failures: &self.executor.failures, ..given }, &state);
+            self.tracker.update(SyncContext { failures: &self.executor.failures, ..ctx }, &state);
             self.host.volume_manager.refresh(pod).await?;
         }
         if let Some(age) = init_age(pod, &state) {
-            next.sooner((age / 4).clamp(INIT_POLL_BOUNDS.0, INIT_POLL_BOUNDS.1));
+            next.requeue_within((age / 4).clamp(INIT_POLL_BOUNDS.0, INIT_POLL_BOUNDS.1));
         }
         Ok(next)
     }
@@ -189,27 +189,27 @@ impl PodSyncer {
     /// Executes a plan, and keeps the status current meanwhile.
     async fn execute(
         &mut self,
-        given: SyncContext<'_>,
+        ctx: SyncContext<'_>,
         mut plan: Plan,
         mut state: PodState,
         next: &mut Next,
     ) -> Result<()> {
-        let pod = &given.desired.pod;
+        let pod = &ctx.desired.pod;
         let (span, before) = (self.tracker.trace.span(pod), state.clone());
         let prepare = self.executor.prepare(pod, &mut plan, &mut state, next).instrument(span.clone());
-        let Some(prepared) = self.tracker.during(given, &before, prepare).await? else { return Ok(()) };
+        let Some(prepared) = self.tracker.report_during(ctx, &before, prepare).await? else { return Ok(()) };
         // Network policies apply only once the Pod's address is reported, so that must not wait for pulls or hooks.
-        self.tracker.update_unless_terminal(given, &state);
+        self.tracker.update_unless_terminal(ctx, &state);
         let start = self.executor.start_containers(pod, &plan, prepared, &state, next).instrument(span);
-        self.tracker.during(given, &state, start).await;
+        self.tracker.report_during(ctx, &state, start).await;
         Ok(())
     }
 
-    /// Applies a granted resize. A failure is reported and retried, and holds up nothing else.
+    /// Applies a granted resize. A failure is reported and retried, and does not block the rest of the sync.
     async fn resize(&mut self, pod: &Arc<Pod>, state: &mut PodState, next: &mut Next) -> Result<()> {
         let error = self.resizer.apply(&self.host, pod, state).await.err().map(|error| error.to_string());
         if let Some(error) = &error {
-            next.sooner(RESIZE_RETRY);
+            next.requeue_within(RESIZE_RETRY_DELAY);
             if self.tracker.resize_error.is_none() {
                 self.host.api.events.pod(pod, None, true, "ResizeError", format!("Pod resize error: {error}"));
             }
@@ -227,8 +227,8 @@ impl PodSyncer {
             return Some(PodFailure { reason: "Evicted", message: eviction.message.clone() });
         }
         let message = "Pod was active on the node longer than the specified deadline".to_owned();
-        let is_over = deadline::remaining(&desired.pod, self.start_time())?.is_zero();
-        is_over.then_some(PodFailure { reason: "DeadlineExceeded", message })
+        let is_expired = deadline::remaining(&desired.pod, self.start_time())?.is_zero();
+        is_expired.then_some(PodFailure { reason: "DeadlineExceeded", message })
     }
 
     fn start_time(&self) -> Timestamp {
@@ -236,10 +236,10 @@ impl PodSyncer {
     }
 
     /// Fails a Pod that was not admitted. It never ran here, so it has no container statuses.
-    fn reject(&mut self, given: SyncContext<'_>, reason: &str, message: &str) {
+    fn reject(&mut self, ctx: SyncContext<'_>, reason: &str, message: &str) {
         let PodStatus { start_time, qos_class, observed_generation, .. } =
-            self.tracker.status(given, &PodState::default());
-        self.host.api.events.pod(&given.desired.pod, None, true, intern(reason), message.to_owned());
+            self.tracker.status(ctx, &PodState::default());
+        self.host.api.events.pod(&ctx.desired.pod, None, true, intern(reason), message.to_owned());
         let status = PodStatus {
             phase: Some("Failed".into()),
             reason: Some(reason.to_owned()),
@@ -249,7 +249,7 @@ impl PodSyncer {
             observed_generation,
             ..PodStatus::default()
         };
-        self.tracker.report(given.desired, status);
+        self.tracker.report(ctx.desired, status);
         self.state = WorkerState::Stopping;
     }
 }
@@ -271,7 +271,7 @@ fn init_age(pod: &Pod, state: &PodState) -> Option<Duration> {
         return None;
     }
     let now = Timestamp::now().as_nanosecond();
-    let runs = view::init_containers(pod).iter().filter_map(|one| state.active(&one.name));
+    let runs = view::init_containers(pod).iter().filter_map(|c| state.active(&c.name));
     let ages = runs.map(|run| now - i128::from(run.started_at.max(run.finished_at)));
     let youngest = ages.map(|age| Duration::from_nanos(u64::try_from(age).unwrap_or_default())).min()?;
     (youngest < INIT_POLL_MAX_AGE).then_some(youngest)

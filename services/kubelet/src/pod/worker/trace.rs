@@ -17,10 +17,10 @@ pub(super) struct Trace {
     /// A sync does not join the trace of a cause that is older than this.
     window: Duration,
     intent: Option<TraceParent>,
-    since: i64,
-    fresh: bool,
+    intent_time: i64,
+    is_unhandled: bool,
     was_ready: bool,
-    open: Option<tracing::Span>,
+    open_span: Option<tracing::Span>,
 }
 
 impl Trace {
@@ -28,30 +28,30 @@ impl Trace {
         Self { window, was_ready: is_ready(status), ..Self::default() }
     }
 
-    /// Notes the cause of the Pod's newest revision.
-    pub(super) fn see(&mut self, cause: &Cause) {
+    /// Records the cause of the Pod's newest revision.
+    pub(super) fn observe_cause(&mut self, cause: &Cause) {
         let cause = cause.over(Hop::Informer);
         let (newest, at) = match (cause.intent, cause.cause) {
             (Some(intent), _) => (Some(intent), cause.intent_time),
             (None, write) => (write, cause.cause_time),
         };
         if newest.is_some() && newest != self.intent {
-            (self.intent, self.since, self.fresh) = (newest, at, true);
-            self.open = None;
+            (self.intent, self.intent_time, self.is_unhandled) = (newest, at, true);
+            self.open_span = None;
         }
     }
 
     /// The span of the current sync, which is opened on first use.
     pub(super) fn span(&mut self, pod: &Pod) -> tracing::Span {
-        if let Some(open) = &self.open {
-            return open.clone();
+        if let Some(open_span) = &self.open_span {
+            return open_span.clone();
         }
         let name = format!("sync pod {}/{}", view::namespace(pod), view::name(pod));
-        let age = Timestamp::now().as_nanosecond() - i128::from(self.since);
-        let recent = u128::try_from(age).is_ok_and(|age| age < self.window.as_nanos()) || age < 0;
-        let belongs = recent && (self.fresh || !self.was_ready);
+        let age = Timestamp::now().as_nanosecond() - i128::from(self.intent_time);
+        let is_recent = u128::try_from(age).is_ok_and(|age| age < self.window.as_nanos()) || age < 0;
+        let joins_trace = is_recent && (self.is_unhandled || !self.was_ready);
         let (parent, links): (Parent, &[TraceParent]) = match &self.intent {
-            Some(intent) if belongs => (Parent::Remote(*intent), &[]),
+            Some(intent) if joins_trace => (Parent::Remote(*intent), &[]),
             Some(intent) => (Parent::Root, std::slice::from_ref(intent)),
             None => (Parent::Root, &[]),
         };
@@ -62,22 +62,22 @@ impl Trace {
             .attribute(OBJECT, view::name(pod).to_owned())
             .attribute(POD_UID, view::uid(pod).to_owned())
             .start();
-        self.open = Some(span.clone());
+        self.open_span = Some(span.clone());
         span
     }
 
-    /// Notes what is about to be reported.
-    pub(super) fn note(&mut self, status: &PodStatus) {
+    /// Records the status that is about to be reported.
+    pub(super) fn observe_status(&mut self, status: &PodStatus) {
         // The first report of readiness still belongs to the original trace, since its span is open by now.
         self.was_ready |= is_ready(status);
     }
 
     /// Ends the sync. If it succeeded, the newest cause is fully handled.
-    pub(super) fn settle(&mut self, failure: Option<&Error>) {
-        if let (Some(span), Some(failure)) = (self.open.take(), failure) {
+    pub(super) fn finish(&mut self, failure: Option<&Error>) {
+        if let (Some(span), Some(failure)) = (self.open_span.take(), failure) {
             span.fail(failure.to_string());
         }
-        self.fresh &= failure.is_some();
+        self.is_unhandled &= failure.is_some();
     }
 }
 

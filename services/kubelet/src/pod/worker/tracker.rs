@@ -10,7 +10,7 @@ use crate::pod::failure::StartFailure;
 use crate::pod::spec::termination;
 use crate::pod::status::conditions;
 use crate::pod::status::reporter::{Report, Target};
-use crate::pod::status::written::Written;
+use crate::pod::status::write_tracker::WriteTracker;
 use crate::pod::status::{self, Inputs};
 use crate::pod::view;
 use crate::probe::{self, Results, Watchers};
@@ -21,8 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How long a step of a sync may take before the containers that it has started are reported. Faster steps write one status.
-const SLOW_STEP: Duration = Duration::from_secs(5);
+/// How long a step of a sync may take before the containers that it has started are reported. Faster steps write one
+/// status.
+const SLOW_STEP_THRESHOLD: Duration = Duration::from_secs(5);
 
 /// Why containers could not be started, by name.
 pub(super) type Failures = HashMap<String, StartFailure>;
@@ -44,13 +45,13 @@ pub(super) struct StatusTracker {
     pub(super) watchers: Watchers,
     /// The latest probe results. The worker also signals changes in the runtime through it.
     pub(super) probes: watch::Sender<Results>,
-    /// Why the kubelet is stopping the Pod. It then ends as Failed, whatever its containers exit with.
+    /// Why the kubelet is stopping the Pod. It then ends as Failed, regardless of its containers' exit codes.
     pub(super) failure: Option<PodFailure>,
     /// Why the last attempt to resize the Pod failed.
     pub(super) resize_error: Option<String>,
-    /// Where the last status went. A mirror Pod that was created again needs it too.
+    /// The object that the last status was sent to. A mirror Pod that was created again needs it too.
     reported_to: Option<Target>,
-    written: Written,
+    written: WriteTracker,
 }
 
 pub(super) struct PodFailure {
@@ -63,18 +64,18 @@ impl StatusTracker {
         let previous = desired.mirror.as_ref().unwrap_or(&desired.pod).status.clone().unwrap_or_default();
         Self {
             trace: Trace::new(&previous, host.config.trace_window),
-            watchers: Watchers::observed_by(host.stats.probe_observer()),
+            watchers: Watchers::with_observer(host.stats.probe_observer()),
             probes: watch::Sender::default(),
             failure: None,
-            reported_to: Target::of(desired),
+            reported_to: Target::for_pod(desired),
             resize_error: None,
-            written: Written::default(),
+            written: WriteTracker::default(),
             previous,
             host,
         }
     }
 
-    pub(super) fn status(&self, given: SyncContext<'_>, state: &PodState) -> PodStatus {
+    pub(super) fn status(&self, ctx: SyncContext<'_>, state: &PodState) -> PodStatus {
         // A Job replaces a Failed Pod at once, so the phase waits until the containers have stopped.
         let failed = self.failure.as_ref().filter(|_| state.alive().next().is_none()).map(|failure| PodStatus {
             phase: Some("Failed".into()),
@@ -84,70 +85,73 @@ impl StatusTracker {
         });
         let probes = self.probes.borrow();
         let inputs = Inputs {
-            pod: &given.desired.pod,
+            pod: &ctx.desired.pod,
             state,
             previous: failed.as_ref().unwrap_or(&self.previous),
-            failures: given.failures,
+            failures: ctx.failures,
             probes: &probes,
-            terminal: given.stopping,
+            terminal: ctx.stopping,
             node_ips: &self.host.machine.ips,
             runtime_name: &self.host.cri.identity().name,
             now: Timestamp::now(),
         };
         let mut status = status::generate(&inputs);
-        if let Some(eviction) = given.desired.evicted.as_ref().filter(|eviction| eviction.is_disruption)
+        if let Some(eviction) = ctx.desired.evicted.as_ref().filter(|eviction| eviction.is_disruption)
             && status.reason.as_deref() == Some("Evicted")
         {
             conditions::mark_disrupted(&inputs, &mut status, &eviction.message);
         }
-        if !given.stopping {
-            let resize =
-                conditions::of_resize(&inputs, given.desired.resize_pending.as_ref(), self.resize_error.as_deref());
+        if !ctx.stopping {
+            let resize = conditions::resize_conditions(
+                &inputs,
+                ctx.desired.resize_pending.as_ref(),
+                self.resize_error.as_deref(),
+            );
             status.conditions.get_or_insert_default().extend(resize);
         }
         status
     }
 
     /// Reports the status, and starts and stops probes to match.
-    pub(super) fn update(&mut self, given: SyncContext<'_>, state: &PodState) {
-        self.report(given.desired, self.status(given, state));
+    pub(super) fn update(&mut self, ctx: SyncContext<'_>, state: &PodState) {
+        self.report(ctx.desired, self.status(ctx, state));
         let (cri, events) = (&self.host.cri, &self.host.api.events);
         let results = self.probes.borrow();
-        self.watchers.adjust(&given.desired.pod, state, &results, given.stopping, cri, events, given.on_probe);
+        self.watchers.adjust(&ctx.desired.pod, state, &results, ctx.stopping, cri, events, ctx.on_probe);
     }
 
     /// For the middle of a sync: a terminal phase is final, and the sync may be about to restart what it stopped.
-    pub(super) fn update_unless_terminal(&mut self, given: SyncContext<'_>, state: &PodState) {
-        if !view::is_terminal_phase(self.status(given, state).phase.as_deref().unwrap_or_default()) {
-            self.update(given, state);
+    pub(super) fn update_unless_terminal(&mut self, ctx: SyncContext<'_>, state: &PodState) {
+        if !view::is_terminal_phase(self.status(ctx, state).phase.as_deref().unwrap_or_default()) {
+            self.update(ctx, state);
         }
     }
 
     /// Runs `work`, and meanwhile reports probe results and exits of the containers in `before`.
     ///
-    /// If `work` is slow, the containers that it has started are reported too. Those with a postStart hook are not, since they
-    /// must not be ready before it has finished.
-    pub(super) async fn during<T>(
+    /// If `work` is slow, the containers that it has started are reported too. Those with a postStart hook are not,
+    /// since they must not be ready before it has finished.
+    pub(super) async fn report_during<T>(
         &mut self,
-        given: SyncContext<'_>,
+        ctx: SyncContext<'_>,
         before: &PodState,
         work: impl Future<Output = T>,
     ) -> T {
-        let pod = &given.desired.pod;
+        let pod = &ctx.desired.pod;
         let was_alive = before.alive().next().is_some();
-        let is_known = |run: &ContainerState| before.containers.iter().any(|known| known.id == run.id);
+        let existed_before = |run: &ContainerState| before.containers.iter().any(|old| old.id == run.id);
         let has_started = |run: &ContainerState| {
             let hook =
                 view::container(pod, &run.name).and_then(|(_, container)| container.lifecycle.clone()?.post_start);
             run.started_at > 0 && hook.is_none()
         };
-        let follow = async {
+        let report_changes = async {
             let mut changes = self.probes.subscribe();
             if was_alive {
-                self.update_unless_terminal(given, before);
+                self.update_unless_terminal(ctx, before);
             }
             let mut is_slow = false;
-            let mut slow = std::pin::pin!(tokio::time::sleep(SLOW_STEP));
+            let mut slow = std::pin::pin!(tokio::time::sleep(SLOW_STEP_THRESHOLD));
             loop {
                 tokio::select! {
                     () = &mut slow, if !is_slow => is_slow = true,
@@ -155,29 +159,29 @@ impl StatusTracker {
                     else => return std::future::pending().await,
                 }
                 let Ok(mut state) = observe(&self.host, pod).await else { continue };
-                state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|known| known.id == sandbox.id));
-                state.containers.retain(|run| is_known(run) || is_slow && has_started(run));
-                if was_alive || !state.containers.iter().all(is_known) {
-                    self.update_unless_terminal(given, &state);
+                state.sandboxes.retain(|sandbox| before.sandboxes.iter().any(|old| old.id == sandbox.id));
+                state.containers.retain(|run| existed_before(run) || is_slow && has_started(run));
+                if was_alive || !state.containers.iter().all(existed_before) {
+                    self.update_unless_terminal(ctx, &state);
                 }
             }
         };
         tokio::select! {
             outcome = work => outcome,
-            never = follow => never,
+            never = report_changes => never,
         }
     }
 
     /// Reports a status, unless the API server has it already.
     pub(super) fn report(&mut self, desired: &Desired, status: PodStatus) {
-        let known = desired.mirror.as_ref().unwrap_or(&desired.pod);
-        let diverged = self.written.is_in(revision(known))
-            && known.status.as_ref().is_some_and(|known| differs(&self.previous, known));
-        if status == self.previous && !diverged && self.reported_to == Target::of(desired) {
+        let stored = desired.mirror.as_ref().unwrap_or(&desired.pod);
+        let diverged = self.written.is_included_in(revision(stored))
+            && stored.status.as_ref().is_some_and(|stored| differs(&self.previous, stored));
+        if status == self.previous && !diverged && self.reported_to == Target::for_pod(desired) {
             return;
         }
         let span = self.trace.span(&desired.pod);
-        self.trace.note(&status);
+        self.trace.observe_status(&status);
         self.previous = status;
         self.send(desired, span, false);
     }
@@ -189,7 +193,7 @@ impl StatusTracker {
     }
 
     fn send(&mut self, desired: &Desired, span: tracing::Span, delete: bool) {
-        self.reported_to = Target::of(desired);
+        self.reported_to = Target::for_pod(desired);
         let Some(target) = self.reported_to.clone() else { return };
         let (written, number) = (self.written.clone(), self.written.next());
         self.host.reporter.send(Report { target, status: self.previous.clone(), span, delete, written, number });
@@ -204,7 +208,7 @@ pub(super) async fn observe(host: &Host, pod: &Pod) -> Result<PodState> {
     }
     let dir = host.volumes.pod_dir(view::uid(pod));
     blocking::run(move || {
-        termination::enrich(&mut state, &dir);
+        termination::add_messages(&mut state, &dir);
         Ok(state)
     })
     .await
@@ -217,8 +221,8 @@ fn revision(pod: &Pod) -> i64 {
 /// Whether another client has overwritten a part of the status that the kubelet owns.
 fn differs(local: &PodStatus, stored: &PodStatus) -> bool {
     let owned = |status: &PodStatus| -> Vec<(String, String)> {
-        let all = status.conditions.iter().flatten();
-        let mut owned: Vec<_> = all
+        let conditions = status.conditions.iter().flatten();
+        let mut owned: Vec<_> = conditions
             .filter(|condition| conditions::OWNED.contains(&condition.type_.as_str()))
             .map(|condition| (condition.type_.clone(), condition.status.clone()))
             .collect();

@@ -1,7 +1,7 @@
 //! emptyDir volumes.
 
 use crate::error::Result;
-use crate::pod::fields::Surroundings;
+use crate::pod::fields::DownwardValues;
 use crate::volumes::empty_dir;
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
 use crate::volumes::volume::{Kind, Mounted};
@@ -19,22 +19,22 @@ impl Plugin for EmptyDir {
 
     async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
         let Source::Inline(Volume { empty_dir: Some(source), .. }) = source else { return Ok(None) };
-        let directory = Directory {
+        let mounter = EmptyDirMounter {
             pod: request.pod.clone(),
             source: source.clone(),
             downward_values: request.downward_values.clone(),
         };
-        Ok(Some(Box::new(directory)))
+        Ok(Some(Box::new(mounter)))
     }
 }
 
-struct Directory {
+struct EmptyDirMounter {
     pod: Pod,
     source: EmptyDirVolumeSource,
-    downward_values: Surroundings,
+    downward_values: DownwardValues,
 }
 
-impl Mounter for Directory {
+impl Mounter for EmptyDirMounter {
     fn set_up(&self, dir: &Path, _: Sharing) -> Result<Mounted> {
         empty_dir::set_up(dir, &self.pod, &self.source, &self.downward_values)?;
         Ok(Mounted { path: dir.to_owned(), read_only: false, kind: Kind::EmptyDir, claimed: None })

@@ -14,10 +14,10 @@ use std::sync::Arc;
 /// All plugins. `local_path_dir` is `--local-path-dir`.
 pub(super) fn built_in(local_path_dir: Option<PathBuf>, csi: Option<Csi>) -> Vec<Arc<dyn Plugin>> {
     let mut plugins: Vec<Arc<dyn Plugin>> = vec![
-        Arc::new(projected::Files::Projected),
-        Arc::new(projected::Files::ConfigMap),
-        Arc::new(projected::Files::Secret),
-        Arc::new(projected::Files::DownwardApi),
+        Arc::new(projected::FilePlugin::Projected),
+        Arc::new(projected::FilePlugin::ConfigMap),
+        Arc::new(projected::FilePlugin::Secret),
+        Arc::new(projected::FilePlugin::DownwardApi),
         Arc::new(empty_dir::EmptyDir),
         Arc::new(host_path::HostPath),
         Arc::new(persistent::NodeLocal { local_path_dir }),

@@ -5,8 +5,8 @@
 
 use crate::error::{Error, Result};
 use crate::volumes::plugin::{Mounter, Plugin, Request, Sharing, Source};
-use crate::volumes::volume::{Claimed, Kind, Mounted};
-use crate::volumes::{host_path, make_closed, ownership};
+use crate::volumes::volume::{ClaimRef, Kind, Mounted};
+use crate::volumes::{create_private_dir, host_path, ownership};
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{HostPathVolumeSource, PersistentVolumeSpec};
 use serde::{Deserialize, Serialize};
@@ -15,7 +15,7 @@ use std::os::unix::fs::FileTypeExt as _;
 use std::path::{Path, PathBuf};
 use trireme_client::csi::LOCAL_PATH_DRIVER;
 
-const RECORD: &str = "volume.json";
+const RECORD_FILE: &str = "volume.json";
 
 pub(super) struct NodeLocal {
     pub(super) local_path_dir: Option<PathBuf>,
@@ -26,7 +26,7 @@ pub(super) struct NodeLocal {
 #[serde(rename_all = "camelCase")]
 struct Record {
     location: Location,
-    claimed: Claimed,
+    claimed: ClaimRef,
     read_only: bool,
 }
 
@@ -47,7 +47,7 @@ impl Plugin for NodeLocal {
 
     async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
         let Source::Persistent(bound) = source else { return Ok(None) };
-        let Some(location) = Location::of(&bound.spec) else { return Ok(None) };
+        let Some(location) = Location::from_spec(&bound.spec) else { return Ok(None) };
         if bound.spec.volume_mode.as_deref() == Some("Block") {
             return Err(Error::Pod("volumeMode Block is supported only for CSI drivers".into()));
         }
@@ -57,26 +57,26 @@ impl Plugin for NodeLocal {
         }
         let driver_read_only = bound.spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true));
         let read_only = bound.read_only || driver_read_only;
-        Ok(Some(Box::new(Attachment {
+        Ok(Some(Box::new(NodeLocalMounter {
             record: Record { location, claimed: bound.claimed.clone(), read_only },
             local_path_dir: self.local_path_dir.clone(),
-            fs_group: ownership::FsGroup::of(request.pod)?,
+            fs_group: ownership::FsGroup::from_pod(request.pod)?,
         })))
     }
 
     fn recover(&self, dir: &Path) -> Option<Mounted> {
-        let record: Record = serde_json::from_slice(&fs::read(dir.join(RECORD)).ok()?).ok()?;
+        let record: Record = serde_json::from_slice(&fs::read(dir.join(RECORD_FILE)).ok()?).ok()?;
         record.locate(self.local_path_dir.as_deref()).ok()
     }
 }
 
-struct Attachment {
+struct NodeLocalMounter {
     record: Record,
     local_path_dir: Option<PathBuf>,
     fs_group: Option<ownership::FsGroup>,
 }
 
-impl Mounter for Attachment {
+impl Mounter for NodeLocalMounter {
     fn set_up(&self, dir: &Path, sharing: Sharing) -> Result<Mounted> {
         let mounted = self.record.locate(self.local_path_dir.as_deref())?;
         // As upstream: never for hostPath, and not while another Pod is working on the files.
@@ -90,7 +90,7 @@ impl Mounter for Attachment {
 }
 
 impl Location {
-    fn of(spec: &PersistentVolumeSpec) -> Option<Self> {
+    fn from_spec(spec: &PersistentVolumeSpec) -> Option<Self> {
         match spec {
             PersistentVolumeSpec { local: Some(local), .. } => Some(Self::Local(local.path.clone().into())),
             PersistentVolumeSpec { host_path: Some(source), .. } => Some(Self::HostPath(source.clone())),
@@ -114,10 +114,10 @@ impl Record {
         Ok(Mounted { path, read_only: self.read_only, kind, claimed: Some(self.claimed.clone()) })
     }
 
-    /// A record that a crash cut short does not parse, and the volume is then set up again.
+    /// A record truncated by a crash fails to parse, and the volume is then set up again.
     fn write(&self, dir: &Path) -> Result<()> {
-        make_closed(dir)?;
-        let file = dir.join(RECORD);
+        create_private_dir(dir)?;
+        let file = dir.join(RECORD_FILE);
         let json = serde_json::to_vec(self).map_err(|error| Error::io("encode", &file, error.into()))?;
         fs::write(&file, json).map_err(|error| Error::io("write", &file, error))
     }

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Volume;
 use std::path::Path;
 
 #[derive(Clone, Copy)]
-pub(super) enum Files {
+pub(super) enum FilePlugin {
     ConfigMap,
     Secret,
     DownwardApi,
@@ -18,7 +18,7 @@ pub(super) enum Files {
 }
 
 #[async_trait]
-impl Plugin for Files {
+impl Plugin for FilePlugin {
     fn name(&self) -> &'static str {
         match self {
             Self::ConfigMap => "kubernetes.io/configmap",
@@ -45,7 +45,7 @@ impl Plugin for Files {
             _ => return Ok(None),
         };
         let in_memory = matches!(self, Self::Secret | Self::Projected);
-        Ok(Some(Box::new(Writer { payload, in_memory, group: ownership::fs_group(request.pod)? })))
+        Ok(Some(Box::new(FileMounter { payload, in_memory, group: ownership::fs_group(request.pod)? })))
     }
 
     fn recover(&self, dir: &Path) -> Option<Mounted> {
@@ -53,20 +53,20 @@ impl Plugin for Files {
     }
 }
 
-struct Writer {
+struct FileMounter {
     payload: Payload,
     /// Secrets and tokens never reach the disk.
     in_memory: bool,
     group: Option<u32>,
 }
 
-impl Mounter for Writer {
+impl Mounter for FileMounter {
     fn set_up(&self, dir: &Path, _: Sharing) -> Result<Mounted> {
         std::fs::create_dir_all(dir).map_err(|error| Error::io("create", dir, error))?;
         if self.in_memory {
             tmpfs::mount(dir, None, None)?;
         }
-        ownership::open_to_all(dir)?;
+        ownership::make_world_writable(dir)?;
         atomic::write(dir, &self.payload, self.group)?;
         Ok(mounted(dir))
     }

@@ -1,6 +1,6 @@
 //! The fixed part of the table.
 
-use super::list;
+use super::cidr_list;
 use crate::plan::options::{NodePorts, Options, is_unrestricted};
 use crate::view::Protocol;
 
@@ -21,8 +21,8 @@ pub(super) const NODEPORT_IPS: &str = "nodeport-ips";
 /// Set: each endpoint's address as both source and destination.
 pub(super) const HAIRPINS: &str = "hairpins";
 
-/// The map from a frontend and an index to an endpoint, and the expression for the frontend in its key. Each protocol has
-/// its own, because nft 1.0 cannot add a rule for an existing map that is declared with `th dport`.
+/// The map from a frontend and an index to an endpoint, and the expression for the frontend in its key. Each protocol
+/// has its own, because nft 1.0 cannot add a rule for an existing map that is declared with `th dport`.
 pub(super) fn endpoint_map(protocol: Protocol, has_address: bool) -> (&'static str, &'static str) {
     match (protocol, has_address) {
         (Protocol::Tcp, true) => ("tcp-endpoints", "ip daddr . tcp dport"),
@@ -38,12 +38,14 @@ pub(super) fn endpoint_map(protocol: Protocol, has_address: bool) -> (&'static s
 #[must_use]
 pub fn base(options: &Options) -> Vec<String> {
     let mark = format!("{:#x}", options.masquerade_mark);
-    let at_node = match &options.node_ports {
+    let node_port_match = match &options.node_ports {
         NodePorts::Primary => format!("ip daddr @{NODEPORT_IPS}"),
         NodePorts::Within(ranges) if is_unrestricted(ranges) => {
             "fib daddr type local ip daddr != 127.0.0.0/8".to_owned()
         }
-        NodePorts::Within(ranges) => format!("fib daddr type local ip daddr != 127.0.0.0/8 ip daddr {}", list(ranges)),
+        NodePorts::Within(ranges) => {
+            format!("fib daddr type local ip daddr != 127.0.0.0/8 ip daddr {}", cidr_list(ranges))
+        }
     };
     let object =
         |kind: &str, name: &str, definition: &str| format!("add {kind} ip {} {name} {definition}", options.table);
@@ -57,13 +59,13 @@ pub fn base(options: &Options) -> Vec<String> {
         (
             "services",
             String::new(),
-            vec![lookup(SERVICE_IPS), format!("{at_node} meta l4proto . th dport vmap @{SERVICE_NODEPORTS}")],
+            vec![lookup(SERVICE_IPS), format!("{node_port_match} meta l4proto . th dport vmap @{SERVICE_NODEPORTS}")],
         ),
         ("service-endpoints-check", String::new(), vec![lookup(NO_ENDPOINT_SERVICES)]),
         (
             "nodeport-endpoints-check",
             String::new(),
-            vec![format!("{at_node} meta l4proto . th dport vmap @{NO_ENDPOINT_NODEPORTS}")],
+            vec![format!("{node_port_match} meta l4proto . th dport vmap @{NO_ENDPOINT_NODEPORTS}")],
         ),
         ("firewall-check", String::new(), vec![lookup(FIREWALL_IPS)]),
         // A packet to a cluster IP that no rule has translated is for a port that no Service has.

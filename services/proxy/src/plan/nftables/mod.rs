@@ -34,12 +34,12 @@ pub(super) fn node_rules(node: &NodeView, options: &Options) -> Ruleset {
 }
 
 /// The part of the table for these service ports. A frontend leads to the last port that has it, and to none unless
-/// `is_own`: the endpoints of two ports must never be mixed in its map.
+/// `owns_frontend`: the endpoints of two ports must never be mixed in its map.
 pub(super) fn service_rules(
     ports: &[ServicePort],
     node: &NodeView,
     options: &Options,
-    is_own: impl Fn(&Frontend) -> bool,
+    owns_frontend: impl Fn(&Frontend) -> bool,
 ) -> Ruleset {
     let mut table = Ruleset::default();
     let routings: Vec<Routing> = ports.iter().map(|port| route([port], node, options)).collect();
@@ -52,10 +52,10 @@ pub(super) fn service_rules(
         // Session affinity needs a set and a chain per endpoint, so nothing can be shared.
         let is_shared = port.affinity_seconds.is_none();
         if !is_shared {
-            add_own_chains(&mut table, routing, options);
+            add_dedicated_chains(&mut table, routing, options);
         }
         for (frontend, chain) in
-            routing.dispatch.iter().filter(|(frontend, _)| last_port[*frontend] == at && is_own(frontend))
+            routing.dispatch.iter().filter(|(frontend, _)| last_port[*frontend] == at && owns_frontend(frontend))
         {
             let shared = shared::Renderer { frontend: *frontend, routing, options };
             let target = if is_shared { shared.add_chain(&mut table, chain) } else { name(chain) };
@@ -66,7 +66,7 @@ pub(super) fn service_rules(
     table
 }
 
-/// Adds what refuses or drops connections.
+/// Adds the elements and chains that reject or drop connections.
 fn add_filters(table: &mut Ruleset, routing: &Routing) {
     for address in &routing.cluster_ips {
         table.set(CLUSTER_IPS, address.to_string());
@@ -76,50 +76,50 @@ fn add_filters(table: &mut Ruleset, routing: &Routing) {
         table.map(map, key(frontend), if *rejection == Rejection::Drop { "drop" } else { "goto reject-chain" });
     }
     for (frontend, firewall) in &routing.firewalls {
-        let statements = vec![format!("ip saddr != {} drop", list(&firewall.sources))];
+        let statements = vec![format!("ip saddr != {} drop", cidr_list(&firewall.sources))];
         let name = add_shared_chain(table, ChainKind::Firewall, statements);
         table.map(FIREWALL_IPS, key(frontend), format!("goto {name}"));
     }
 }
 
-fn add_own_chains(table: &mut Ruleset, routing: &Routing, options: &Options) {
+fn add_dedicated_chains(table: &mut Ruleset, routing: &Routing, options: &Options) {
     for (chain, rules) in &routing.chains {
         if rules.iter().any(|rule| matches!(rule, Rule::RecordAffinity { .. })) {
             table.dynamic_sets.insert(affinity_set(chain), "{ type ipv4_addr ; flags dynamic,timeout ; }".to_owned());
         }
-        table.chain(&name(chain), rules.iter().map(|rule| statement(chain, rule, options)).collect());
+        table.add_chain(&name(chain), rules.iter().map(|rule| statement(chain, rule, options)).collect());
     }
 }
 
 /// Adds a chain that is named after its contents, and returns that name.
 fn add_shared_chain(table: &mut Ruleset, kind: ChainKind, statements: Vec<String>) -> String {
     let name = format!("{}-{}", kind_name(kind), hex::encode(&Sha256::digest(statements.join("\n"))[..10]));
-    table.chain(&name, statements);
+    table.add_chain(&name, statements);
     name
 }
 
-fn from(source: Source, options: &Options) -> String {
+fn source_match(source: Source, options: &Options) -> String {
     match source {
         Source::Any => String::new(),
-        Source::Pods => format!("ip saddr {} ", list(&options.cluster_cidrs)),
+        Source::Pods => format!("ip saddr {} ", cidr_list(&options.cluster_cidrs)),
         Source::Node => "fib saddr type local ".to_owned(),
         Source::Address(address) => format!("ip saddr {address} "),
     }
 }
 
 fn masquerade(except_from_pods: bool, options: &Options) -> String {
-    let source = except_from_pods.then(|| format!("ip saddr != {} ", list(&options.cluster_cidrs)));
+    let source = except_from_pods.then(|| format!("ip saddr != {} ", cidr_list(&options.cluster_cidrs)));
     format!("{}jump mark-for-masquerade", source.unwrap_or_default())
 }
 
 fn statement(chain: &Chain, rule: &Rule, options: &Options) -> String {
     match rule {
-        Rule::Masquerade(source) => format!("{}jump mark-for-masquerade", from(*source, options)),
+        Rule::Masquerade(source) => format!("{}jump mark-for-masquerade", source_match(*source, options)),
         Rule::MasqueradeClusterIp { frontend: Frontend { address, protocol, port }, except_from_pods } => {
             let destination = address.map(|address| format!("ip daddr {address} ")).unwrap_or_default();
             format!("{destination}{protocol} dport {port} {}", masquerade(*except_from_pods, options))
         }
-        Rule::Goto(source, target) => format!("{}goto {}", from(*source, options), name(target)),
+        Rule::Goto(source, target) => format!("{}goto {}", source_match(*source, options), name(target)),
         Rule::FollowAffinity { endpoint, .. } => {
             format!("ip saddr @{} goto {}", affinity_set(endpoint), name(endpoint))
         }
@@ -168,9 +168,9 @@ fn object_name(kind: &str, chain: &Chain) -> String {
     name
 }
 
-fn list(ranges: &[Cidr]) -> String {
+fn cidr_list(ranges: &[Cidr]) -> String {
     match ranges {
-        [one] => one.to_string(),
-        many => format!("{{ {} }}", many.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")),
+        [single] => single.to_string(),
+        several => format!("{{ {} }}", several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")),
     }
 }

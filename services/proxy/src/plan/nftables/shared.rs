@@ -1,8 +1,8 @@
 //! Renders a frontend with chains that it shares with all similar frontends.
 //!
-//! `nft` reads every chain and set of the table before a transaction, and the kernel validates every chain after a rule is
-//! added. So these chains name no Service. They look the endpoint up in a map, by the packet's destination and a random
-//! index, and an endpoint change only changes elements.
+//! `nft` reads every chain and set of the table before a transaction, and the kernel validates every chain after a rule
+//! is added. So these chains name no Service. They look the endpoint up in a map, by the packet's destination and a
+//! random index, and an endpoint change only changes elements.
 
 use std::net::SocketAddrV4;
 
@@ -14,7 +14,7 @@ use crate::ruleset::Ruleset;
 
 /// The first index of a frontend's local endpoints. Those of the whole cluster start at 0.
 const LOCAL_OFFSET: usize = 1_000_000;
-/// This many consecutive numbers of endpoints share a chain, since pointing a frontend at another chain makes the kernel
+/// The number of consecutive endpoint counts that share a chain. Pointing a frontend at another chain makes the kernel
 /// validate the whole table.
 const COUNTS_PER_CHAIN: usize = 8;
 
@@ -25,7 +25,7 @@ pub(super) struct Renderer<'a> {
 }
 
 impl Renderer<'_> {
-    /// Adds the shared form of a chain, with all that it leads to, and returns its name.
+    /// Adds the shared form of a chain, and of the chains it leads to, and returns its name.
     pub(super) fn add_chain(&self, table: &mut Ruleset, chain: &Chain) -> String {
         let mut statements = Vec::new();
         for rule in self.rules(chain) {
@@ -37,7 +37,7 @@ impl Renderer<'_> {
                 }
                 Rule::Goto(source, target) => {
                     let target = self.add_chain(table, target);
-                    statements.push(format!("{}goto {target}", super::from(*source, self.options)));
+                    statements.push(format!("{}goto {target}", super::source_match(*source, self.options)));
                 }
                 Rule::Balance(endpoints) => statements.extend(self.balance(table, chain.kind, endpoints)),
                 _ => statements.push(statement(chain, rule, self.options)),
@@ -71,8 +71,9 @@ impl Renderer<'_> {
     }
 }
 
-/// The ranges from which a chain draws indexes, until one has an endpoint. Every draw treats all endpoints alike, and that
-/// from `count` itself cannot miss. The final 1 serves a packet that is in the chain while its frontend moves to another.
+/// The moduli with which a chain draws a random index, in order, until one hits an endpoint. Every draw is uniform, and
+/// the one with modulus `count` cannot miss. The final 1 serves a packet that is in the chain while its frontend moves
+/// to another.
 fn moduli(count: usize) -> impl Iterator<Item = usize> {
     let largest = count.next_multiple_of(COUNTS_PER_CHAIN);
     (2..=largest).rev().take(COUNTS_PER_CHAIN).chain([1])
@@ -85,15 +86,18 @@ mod tests {
     #[test]
     fn every_endpoint_is_equally_likely() {
         for count in 1..100 {
-            let (mut chances, mut unserved) = (vec![0.0; count], 1.0);
+            let (mut probabilities, mut unserved) = (vec![0.0; count], 1.0);
             for modulus in moduli(count) {
                 let share = unserved / modulus as f64;
-                for chance in chances.iter_mut().take(modulus) {
-                    *chance += share;
+                for probability in probabilities.iter_mut().take(modulus) {
+                    *probability += share;
                     unserved -= share;
                 }
             }
-            assert!(chances.iter().all(|chance| (chance * count as f64 - 1.0).abs() < 1e-9), "{chances:?}");
+            assert!(
+                probabilities.iter().all(|probability| (probability * count as f64 - 1.0).abs() < 1e-9),
+                "{probabilities:?}"
+            );
         }
     }
 }

@@ -28,26 +28,28 @@ pub(super) struct AffinityCounts<'a> {
 impl<'a> AffinityCounts<'a> {
     /// `None` if no required term applies.
     pub(super) fn new(SchedulingInput { pod, snapshot, .. }: SchedulingInput<'a>) -> Option<Self> {
-        let own = &pod.pod_affinity;
-        let near = |term: &PodTerm| count_selected(snapshot, &own.required, &term.topology_key);
-        let far = |term: &PodTerm| count_selected(snapshot, std::slice::from_ref(term), &term.topology_key);
+        let terms = &pod.pod_affinity;
+        let count_affinity = |term: &PodTerm| count_selected(snapshot, &terms.required, &term.topology_key);
+        let count_anti_affinity =
+            |term: &PodTerm| count_selected(snapshot, std::slice::from_ref(term), &term.topology_key);
         let existing = snapshot.terms_selecting(pod).filter(|declared| declared.effect == Effect::Exclude);
         let counts = Self {
-            affinity: own.required.iter().map(near).collect(),
-            selects_itself: own.required.iter().all(|term| term.matches(pod, snapshot)),
-            anti_affinity: own.required_anti.iter().map(far).collect(),
+            affinity: terms.required.iter().map(count_affinity).collect(),
+            selects_itself: terms.required.iter().all(|term| term.matches(pod, snapshot)),
+            anti_affinity: terms.required_anti.iter().map(count_anti_affinity).collect(),
             existing_anti_affinity: existing.map(|declared| count_declaring(snapshot, declared)).collect(),
             namespaces: snapshot.namespaces(),
         };
-        let all = [&counts.affinity, &counts.anti_affinity, &counts.existing_anti_affinity];
-        all.iter().any(|terms| !terms.is_empty()).then_some(counts)
+        let groups = [&counts.affinity, &counts.anti_affinity, &counts.existing_anti_affinity];
+        groups.iter().any(|group| !group.is_empty()).then_some(counts)
     }
 
     fn evaluate(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Violation> {
-        let freed = |counts: &DomainCounts| counts.share_of(evicted, node, self.namespaces);
-        let is_occupied = |counts: &Arc<DomainCounts>| counts.at(node).is_some_and(|pods| pods > freed(counts));
+        let freed = |counts: &DomainCounts| counts.contribution_of(evicted, node, self.namespaces);
+        let is_occupied = |counts: &Arc<DomainCounts>| counts.count_for(node).is_some_and(|pods| pods > freed(counts));
         // The first Pod of a group with affinity to itself has nothing to match yet.
-        let starts_group = |counts: &Arc<DomainCounts>| counts.at(node).is_some() && counts.total() == freed(counts);
+        let starts_group =
+            |counts: &Arc<DomainCounts>| counts.count_for(node).is_some() && counts.total() == freed(counts);
         if !(self.affinity.iter().all(is_occupied) || self.selects_itself && self.affinity.iter().all(starts_group)) {
             Err(AFFINITY)
         } else if self.anti_affinity.iter().any(is_occupied) {

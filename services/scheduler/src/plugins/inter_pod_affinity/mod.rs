@@ -5,7 +5,7 @@ mod score;
 
 use std::sync::Arc;
 
-use crate::framework::{Filter, Prepared, Rate, SchedulingInput, Score};
+use crate::framework::{Filter, Prepared, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::affinity::{DeclaredTerm, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
@@ -28,26 +28,28 @@ impl Filter for InterPodAffinity {
 
     /// Namespace labels are not available here, so a term with a namespace selector is assumed to match.
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
-        let own = &pod.pod_affinity;
-        let unknown = Namespaces::new();
-        let all =
-            |terms: &[PodTerm], other: &PodInfo| !terms.is_empty() && terms.iter().all(|t| t.selects(other, &unknown));
-        let any = |terms: &[PodTerm], other: &PodInfo| terms.iter().any(|term| term.selects(other, &unknown));
+        let affinity = &pod.pod_affinity;
+        let no_namespaces = Namespaces::new();
+        let matches_all = |terms: &[PodTerm], other: &PodInfo| {
+            !terms.is_empty() && terms.iter().all(|t| t.selects(other, &no_namespaces))
+        };
+        let matches_any =
+            |terms: &[PodTerm], other: &PodInfo| terms.iter().any(|term| term.selects(other, &no_namespaces));
         match event {
-            ClusterEvent::PodBound(other) => all(&own.required, other),
+            ClusterEvent::PodBound(other) => matches_all(&affinity.required, other),
             ClusterEvent::PodGone { pod: other, .. } => {
-                any(&own.required_anti, other) || any(&other.pod_affinity.required_anti, pod)
+                matches_any(&affinity.required_anti, other) || matches_any(&other.pod_affinity.required_anti, pod)
             }
             ClusterEvent::PodChanged { old, new } => {
-                (!all(&own.required, old) && all(&own.required, new))
-                    || (any(&own.required_anti, old) && !any(&own.required_anti, new))
+                (!matches_all(&affinity.required, old) && matches_all(&affinity.required, new))
+                    || (matches_any(&affinity.required_anti, old) && !matches_any(&affinity.required_anti, new))
             }
             ClusterEvent::PodItself { old, new } => old.labels() != new.labels(),
             ClusterEvent::Node { old: None, new } => {
-                !own.required_anti.is_empty() || own.required.iter().any(|term| term.domain(new).is_some())
+                !affinity.required_anti.is_empty() || affinity.required.iter().any(|term| term.domain(new).is_some())
             }
             ClusterEvent::Node { old: Some(old), new } => {
-                own.required.iter().chain(&own.required_anti).any(|term| term.domain(old) != term.domain(new))
+                affinity.required.iter().chain(&affinity.required_anti).any(|term| term.domain(old) != term.domain(new))
             }
             ClusterEvent::NodeGone(_) => false,
         }
@@ -59,8 +61,8 @@ impl Score for InterPodAffinity {
         "InterPodAffinity"
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        score::TopologyScores::new(input).map(|topology| Box::new(topology) as Box<dyn Rate>)
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
+        score::TopologyScores::new(input).map(|topology| Box::new(topology) as Box<dyn Scorer>)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{count_declaring, count_selected};
-use crate::framework::{MAX_SCORE, Rate, SchedulingInput};
+use crate::framework::{MAX_SCORE, SchedulingInput, Scorer};
 use crate::model::NodeInfo;
 use crate::model::affinity::Effect;
 use crate::snapshot::DomainCounts;
@@ -14,7 +14,7 @@ pub(super) struct TopologyScores(Vec<(i64, Arc<DomainCounts>)>);
 impl TopologyScores {
     /// `None` if no term matches.
     pub(super) fn new(SchedulingInput { pod, snapshot, .. }: SchedulingInput<'_>) -> Option<Self> {
-        let own = pod
+        let incoming = pod
             .pod_affinity
             .preferences()
             .map(|(weight, term)| (weight, count_selected(snapshot, std::slice::from_ref(term), &term.topology_key)));
@@ -22,14 +22,14 @@ impl TopologyScores {
             Effect::Score(weight) => Some((weight, count_declaring(snapshot, declared))),
             Effect::Exclude => None,
         });
-        let terms: Vec<_> = own.chain(existing).filter(|(_, counts)| counts.total() > 0).collect();
+        let terms: Vec<_> = incoming.chain(existing).filter(|(_, counts)| counts.total() > 0).collect();
         (!terms.is_empty()).then_some(Self(terms))
     }
 }
 
-impl Rate for TopologyScores {
+impl Scorer for TopologyScores {
     fn rate(&self, node: &NodeInfo) -> i64 {
-        self.0.iter().map(|(weight, counts)| weight * counts.at(node).unwrap_or_default()).sum()
+        self.0.iter().map(|(weight, counts)| weight * counts.count_for(node).unwrap_or_default()).sum()
     }
 
     fn normalize(&self, _: &[&NodeInfo], scores: &mut [i64]) {

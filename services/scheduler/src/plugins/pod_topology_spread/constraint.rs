@@ -30,21 +30,21 @@ pub(super) struct Constraint {
 
 impl Constraint {
     /// The Pod's own constraints of this strength.
-    pub(super) fn of(pod: &PodInfo, strength: Strength) -> Vec<Self> {
-        let wanted = match strength {
+    pub(super) fn from_pod(pod: &PodInfo, strength: Strength) -> Vec<Self> {
+        let when_unsatisfiable = match strength {
             Strength::Hard => "DoNotSchedule",
             Strength::Soft => "ScheduleAnyway",
         };
-        own(pod)
+        explicit_constraints(pod)
             .iter()
-            .filter(|constraint| constraint.when_unsatisfiable == wanted)
+            .filter(|constraint| constraint.when_unsatisfiable == when_unsatisfiable)
             .map(|c| Self::parse(c, pod))
             .collect()
     }
 
     /// Whether the pod has constraints of its own.
     pub(super) fn has_any(pod: &PodInfo) -> bool {
-        !own(pod).is_empty()
+        !explicit_constraints(pod).is_empty()
     }
 
     /// The soft constraints of a Pod that has none: over nodes and, with a larger skew, over zones.
@@ -65,7 +65,7 @@ impl Constraint {
     }
 
     fn parse(constraint: &TopologySpreadConstraint, pod: &PodInfo) -> Self {
-        let same = constraint.match_label_keys.iter().flatten().filter_map(|key| {
+        let label_requirements = constraint.match_label_keys.iter().flatten().filter_map(|key| {
             let value = pod.labels().get(key)?.clone();
             Some(Requirement { key: key.clone(), operator: Operator::Equals, values: vec![value] })
         });
@@ -74,7 +74,7 @@ impl Constraint {
         Self {
             max_skew: i64::from(constraint.max_skew),
             topology_key: constraint.topology_key.clone(),
-            selector: selector(constraint.label_selector.as_ref()).and(same),
+            selector: selector(constraint.label_selector.as_ref()).and(label_requirements),
             min_domains: constraint.min_domains.and_then(|domains| usize::try_from(domains).ok()).unwrap_or(1),
             honors_affinity: honors(&constraint.node_affinity_policy, true),
             honors_taints: honors(&constraint.node_taints_policy, false),
@@ -98,7 +98,7 @@ impl Constraint {
             topology_key: self.topology_key.clone(),
             per_node: false,
             required_keys: required.iter().map(|constraint| constraint.topology_key.clone()).collect(),
-            selection: self.honors_affinity.then(|| NodeSelection::of(pod)),
+            selection: self.honors_affinity.then(|| NodeSelection::from_pod(pod)),
             tolerations: self.honors_taints.then(|| pod.tolerations().to_vec()),
         }
     }
@@ -108,6 +108,6 @@ impl Constraint {
     }
 }
 
-fn own(pod: &PodInfo) -> &[TopologySpreadConstraint] {
+fn explicit_constraints(pod: &PodInfo) -> &[TopologySpreadConstraint] {
     pod.spec().and_then(|spec| spec.topology_spread_constraints.as_deref()).unwrap_or_default()
 }

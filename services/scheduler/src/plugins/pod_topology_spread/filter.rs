@@ -8,10 +8,10 @@ use crate::model::{NodeInfo, PodInfo};
 use crate::snapshot::{DomainCounts, Namespaces};
 
 const SKEWED: Violation = Violation::preemptible("node(s) didn't match pod topology spread constraints");
-const UNLABELLED: Violation =
+const MISSING_LABEL: Violation =
     Violation::unresolvable("node(s) didn't match pod topology spread constraints (missing required label)");
 
-pub(super) struct Skew<'a> {
+pub(super) struct SkewCheck<'a> {
     limits: Vec<Limit>,
     namespaces: &'a Namespaces,
 }
@@ -24,13 +24,13 @@ struct Limit {
     headroom: i64,
 }
 
-impl<'a> Skew<'a> {
+impl<'a> SkewCheck<'a> {
     pub(super) fn new(input: SchedulingInput<'a>, constraints: &[Constraint]) -> Self {
         let limit = |constraint: &Constraint| {
             let counts =
                 input.snapshot.count(constraint.query(input.pod), constraint.partition(input.pod, constraints));
-            let few = counts.eligible_domains() < constraint.min_domains;
-            let min_pods = if few { 0 } else { counts.min().unwrap_or(i64::from(i32::MAX)) };
+            let too_few_domains = counts.eligible_domains() < constraint.min_domains;
+            let min_pods = if too_few_domains { 0 } else { counts.min().unwrap_or(i64::from(i32::MAX)) };
             let counts_itself = constraint.selector.matches(input.pod.labels());
             Limit { counts, min_pods, headroom: constraint.max_skew - i64::from(counts_itself) }
         };
@@ -39,8 +39,8 @@ impl<'a> Skew<'a> {
 
     fn evaluate(&self, node: &NodeInfo, evicted: &[Arc<PodInfo>]) -> Result<(), Violation> {
         for Limit { counts, min_pods, headroom } in &self.limits {
-            let freed = counts.share_of(evicted, node, self.namespaces);
-            let pods = counts.at(node).ok_or(UNLABELLED)? - freed;
+            let freed = counts.contribution_of(evicted, node, self.namespaces);
+            let pods = counts.count_for(node).ok_or(MISSING_LABEL)? - freed;
             let min_pods = if freed > 0 { pods.min(*min_pods) } else { *min_pods };
             if pods - min_pods > *headroom {
                 return Err(SKEWED);
@@ -50,7 +50,7 @@ impl<'a> Skew<'a> {
     }
 }
 
-impl Check for Skew<'_> {
+impl Check for SkewCheck<'_> {
     fn check(&self, node: &NodeInfo) -> Result<(), Rejection> {
         self.check_without(node, &[])
     }

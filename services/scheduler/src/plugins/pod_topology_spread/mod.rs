@@ -1,11 +1,11 @@
-//! PodTopologySpread: spreads Pods over topology domains by their constraints. The replicas of a Pod without constraints are
-//! spread over nodes and zones where possible.
+//! PodTopologySpread: spreads Pods over topology domains by their constraints. The replicas of a Pod without
+//! constraints are spread over nodes and zones where possible.
 
 mod constraint;
 mod filter;
 mod score;
 
-use crate::framework::{Filter, Prepared, Rate, SchedulingInput, Score};
+use crate::framework::{Filter, Prepared, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::{NodeInfo, PodInfo};
 
@@ -20,32 +20,32 @@ impl Filter for PodTopologySpread {
     }
 
     fn prepare<'a>(&self, input: SchedulingInput<'a>) -> Prepared<'a> {
-        let constraints = Constraint::of(input.pod, Strength::Hard);
+        let constraints = Constraint::from_pod(input.pod, Strength::Hard);
         if constraints.is_empty() {
             Prepared::Skip
         } else {
-            Prepared::Check(Box::new(filter::Skew::new(input, &constraints)))
+            Prepared::Check(Box::new(filter::SkewCheck::new(input, &constraints)))
         }
     }
 
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
-        let constraints = Constraint::of(pod, Strength::Hard);
-        let counts = |other: &PodInfo| {
+        let constraints = Constraint::from_pod(pod, Strength::Hard);
+        let is_counted = |other: &PodInfo| {
             other.namespace() == pod.namespace()
                 && constraints.iter().any(|constraint| constraint.selector.matches(other.labels()))
         };
-        let matters = |node: &NodeInfo| constraints.iter().all(|constraint| constraint.domain(node).is_some());
+        let has_all_keys = |node: &NodeInfo| constraints.iter().all(|constraint| constraint.domain(node).is_some());
         match event {
-            ClusterEvent::PodBound(other) | ClusterEvent::PodGone { pod: other, .. } => counts(other),
-            ClusterEvent::PodChanged { old, new } => counts(old) != counts(new),
+            ClusterEvent::PodBound(other) | ClusterEvent::PodGone { pod: other, .. } => is_counted(other),
+            ClusterEvent::PodChanged { old, new } => is_counted(old) != is_counted(new),
             ClusterEvent::PodItself { old, new } => {
                 old.labels() != new.labels() || old.tolerations() != new.tolerations()
             }
-            ClusterEvent::NodeGone(node) => matters(node),
-            ClusterEvent::Node { old: None, new } => matters(new),
+            ClusterEvent::NodeGone(node) => has_all_keys(node),
+            ClusterEvent::Node { old: None, new } => has_all_keys(new),
             ClusterEvent::Node { old: Some(old), new } => {
                 let moved = constraints.iter().any(|constraint| constraint.domain(old) != constraint.domain(new));
-                matters(old) != matters(new) || (matters(new) && (moved || old.taints() != new.taints()))
+                has_all_keys(old) != has_all_keys(new) || (has_all_keys(new) && (moved || old.taints() != new.taints()))
             }
         }
     }
@@ -56,13 +56,16 @@ impl Score for PodTopologySpread {
         "PodTopologySpread"
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
-        let own = Constraint::of(input.pod, Strength::Soft);
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, feasible: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
+        let explicit = Constraint::from_pod(input.pod, Strength::Soft);
         // A node that lacks one of the Pod's own topology keys is left out; the default keys are optional.
-        let (constraints, require_all_keys) =
-            if Constraint::has_any(input.pod) { (own, true) } else { (Constraint::defaults(input.replicas), false) };
+        let (constraints, require_all_keys) = if Constraint::has_any(input.pod) {
+            (explicit, true)
+        } else {
+            (Constraint::defaults(input.replicas), false)
+        };
         (!constraints.is_empty()).then(|| {
-            Box::new(score::SpreadScores::new(input, &constraints, require_all_keys, feasible)) as Box<dyn Rate>
+            Box::new(score::SpreadScores::new(input, &constraints, require_all_keys, feasible)) as Box<dyn Scorer>
         })
     }
 }

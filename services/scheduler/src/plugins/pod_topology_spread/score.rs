@@ -1,9 +1,9 @@
-//! Soft constraints: the fewer pods a node's domains have, the better.
+//! Soft constraints: a node scores higher the fewer matching Pods its domains have.
 
 use std::sync::Arc;
 
 use super::constraint::Constraint;
-use crate::framework::{MAX_SCORE, Rate, SchedulingInput};
+use crate::framework::{MAX_SCORE, SchedulingInput, Scorer};
 use crate::model::NodeInfo;
 use crate::snapshot::{DomainCounts, Partition};
 
@@ -11,11 +11,11 @@ use crate::snapshot::{DomainCounts, Partition};
 const IGNORED: i64 = i64::MIN;
 
 pub(super) struct SpreadScores {
-    constraints: Vec<Weighted>,
+    constraints: Vec<WeightedConstraint>,
     require_all_keys: bool,
 }
 
-struct Weighted {
+struct WeightedConstraint {
     counts: Arc<DomainCounts>,
     max_skew: i64,
     /// Keeps constraints over few domains from dominating the score.
@@ -40,20 +40,25 @@ impl SpreadScores {
             input.snapshot.count(constraint.query(input.pod), partition)
         };
         let counts: Vec<Arc<DomainCounts>> = constraints.iter().map(count).collect();
-        let is_scored = |node: &&NodeInfo| !require_all_keys || counts.iter().all(|counts| counts.at(node).is_some());
+        let is_scored =
+            |node: &&NodeInfo| !require_all_keys || counts.iter().all(|counts| counts.count_for(node).is_some());
         let weigh = |(constraint, counts): (&Constraint, &Arc<DomainCounts>)| {
             let domains = counts.domains_of(feasible.iter().copied().filter(is_scored));
-            Weighted { counts: counts.clone(), max_skew: constraint.max_skew, weight: ((domains + 2) as f64).ln() }
+            WeightedConstraint {
+                counts: counts.clone(),
+                max_skew: constraint.max_skew,
+                weight: ((domains + 2) as f64).ln(),
+            }
         };
         Self { constraints: constraints.iter().zip(&counts).map(weigh).collect(), require_all_keys }
     }
 }
 
-impl Rate for SpreadScores {
+impl Scorer for SpreadScores {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let mut cost = 0.0;
-        for Weighted { counts, max_skew, weight } in &self.constraints {
-            match counts.at(node) {
+        for WeightedConstraint { counts, max_skew, weight } in &self.constraints {
+            match counts.count_for(node) {
                 Some(pods) => cost += pods as f64 * weight + (max_skew - 1) as f64,
                 None if self.require_all_keys => return IGNORED,
                 None => {}

@@ -3,7 +3,7 @@ use trireme_machinery::labels::Selector;
 
 use super::*;
 use crate::framework::Rejection;
-use crate::plugins::testing::{cluster, rate, run_filter};
+use crate::plugins::testing::{cluster, run_filter, run_score};
 use crate::testing::{NodeBuilder, PodBuilder, node, pod};
 
 fn zoned(name: &str, zone: &str) -> NodeBuilder {
@@ -14,11 +14,11 @@ fn web(name: &str) -> PodBuilder {
     pod(name).label("app", "web")
 }
 
-fn constrained(when: &str, more: Value) -> PodBuilder {
+fn constrained(when: &str, extra: Value) -> PodBuilder {
     let mut constraint = json!({"maxSkew": 1, "topologyKey": "zone", "whenUnsatisfiable": when,
         "labelSelector": {"matchLabels": {"app": "web"}}});
-    if let (Value::Object(constraint), Value::Object(more)) = (&mut constraint, more) {
-        constraint.extend(more);
+    if let (Value::Object(constraint), Value::Object(extra)) = (&mut constraint, extra) {
+        constraint.extend(extra);
     }
     web("p").set(&["spec", "topologySpreadConstraints"], json!([constraint]))
 }
@@ -53,7 +53,7 @@ fn a_hard_constraint_keeps_zones_even() {
 #[test]
 fn nodes_that_the_pod_cannot_use_do_not_count() {
     let nodes = || vec![zoned("a", "x").label("d", "1"), zoned("b", "y")];
-    let with_selector = |more| constrained("DoNotSchedule", more).set(&["spec", "nodeSelector"], json!({"d": "1"}));
+    let with_selector = |extra| constrained("DoNotSchedule", extra).set(&["spec", "nodeSelector"], json!({"d": "1"}));
     assert_eq!(fits(with_selector(json!({})), nodes(), vec![web("1").on("a")])[0], Ok(()));
     assert!(fits(with_selector(json!({"nodeAffinityPolicy": "Ignore"})), nodes(), vec![web("1").on("a")])[0].is_err());
 }
@@ -65,7 +65,7 @@ fn soft_constraints_prefer_the_emptier_zone() {
         vec![web("1").on("a"), web("2").on("a"), web("3").on("b")],
     );
     let soft = constrained("ScheduleAnyway", json!({})).info();
-    let scores = rate(&PodTopologySpread, &soft, &snapshot, &Selector::everything()).unwrap();
+    let scores = run_score(&PodTopologySpread, &soft, &snapshot, &Selector::everything()).unwrap();
     assert!(scores[1] > scores[0] && scores[2] == 0, "{scores:?}");
 }
 
@@ -73,7 +73,7 @@ fn soft_constraints_prefer_the_emptier_zone() {
 fn replicas_are_spread_without_a_constraint() {
     let snapshot = cluster(vec![node("a"), node("b")], vec![web("1").on("a")]);
     let replicas = Selector::parse("app=web").unwrap();
-    let scores = rate(&PodTopologySpread, &web("p").info(), &snapshot, &replicas).unwrap();
+    let scores = run_score(&PodTopologySpread, &web("p").info(), &snapshot, &replicas).unwrap();
     assert!(scores[1] > scores[0], "{scores:?}");
-    assert_eq!(rate(&PodTopologySpread, &web("p").info(), &snapshot, &Selector::everything()), None);
+    assert_eq!(run_score(&PodTopologySpread, &web("p").info(), &snapshot, &Selector::everything()), None);
 }

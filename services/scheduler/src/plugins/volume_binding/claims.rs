@@ -50,12 +50,12 @@ pub(super) fn is_bound(claim: &PersistentVolumeClaim) -> bool {
 
 impl<'a> PodClaims<'a> {
     /// Fails if the claims keep the Pod off every node.
-    pub(super) fn of(input: SchedulingInput<'a>) -> Result<Self, String> {
+    pub(super) fn new(input: SchedulingInput<'a>) -> Result<Self, String> {
         let storage = input.snapshot.storage();
         let claims = input.pod.claims.iter().map(|claim| usable_claim(input.pod, claim, storage));
         let (bound, unbound): (Vec<_>, Vec<_>) =
             claims.collect::<Result<Vec<_>, _>>()?.into_iter().partition(|claim| is_bound(claim));
-        let delayed: Option<Vec<_>> = unbound.into_iter().map(|claim| DelayedClaim::of(claim, storage)).collect();
+        let delayed: Option<Vec<_>> = unbound.into_iter().map(|claim| DelayedClaim::new(claim, storage)).collect();
         let mut delayed = delayed.ok_or("pod has unbound immediate PersistentVolumeClaims")?;
         delayed.sort_by_cached_key(|delayed| storage::requested(delayed.claim));
         Ok(Self { storage, bound, delayed })
@@ -71,16 +71,16 @@ impl<'a> PodClaims<'a> {
 
     /// Gives each delayed claim an existing volume or, failing that, a provisioner.
     pub(super) fn assign(&self, node: &NodeInfo) -> Result<Vec<Assignment<'a>>, &'static str> {
-        let mut taken = Vec::new();
+        let mut assigned = Vec::new();
         let mut assignments = Vec::new();
         for delayed in &self.delayed {
-            let is_free = |volume: &&PersistentVolume| !taken.contains(&volume.key()) && is_reachable(volume, node);
+            let is_free = |volume: &&PersistentVolume| !assigned.contains(&volume.key()) && is_reachable(volume, node);
             let existing = match annotation(&delayed.claim.metadata, SELECTED_NODE) {
                 Some(selected) if selected != node.name() => return Err(NO_VOLUME),
                 Some(_) => None,
                 None => delayed.candidates.iter().copied().find(is_free),
             };
-            taken.extend(existing.map(Object::key));
+            assigned.extend(existing.map(Object::key));
             let source = match existing {
                 Some(volume) => Source::Existing(volume),
                 None => self.provision(delayed, node)?,
@@ -97,25 +97,25 @@ impl<'a> PodClaims<'a> {
         if class.provisioner == "kubernetes.io/no-provisioner" || !is_allowed {
             return Err(NO_VOLUME);
         }
-        let driver = self.storage.drivers.named(&class.provisioner);
+        let driver = self.storage.drivers.by_name(&class.provisioner);
         if driver.is_none_or(|driver| driver.spec.storage_capacity != Some(true)) {
             return Ok(Source::Provisioned(None));
         }
         let requested = storage::requested(delayed.claim);
-        let suffices = |capacity: &&CSIStorageCapacity| {
+        let is_sufficient = |capacity: &&CSIStorageCapacity| {
             let limit = capacity.maximum_volume_size.as_ref().or(capacity.capacity.as_ref());
             class.metadata.name.as_ref() == Some(&capacity.storage_class_name)
                 && limit.and_then(|limit| Quantity::parse(&limit.0).ok()).is_some_and(|limit| limit >= requested)
                 && selector(capacity.node_topology.as_ref()).matches(node.labels())
         };
-        let capacity = self.storage.capacities.iter().map(Arc::as_ref).find(suffices).ok_or(NO_SPACE)?;
+        let capacity = self.storage.capacities.iter().map(Arc::as_ref).find(is_sufficient).ok_or(NO_SPACE)?;
         Ok(Source::Provisioned(Some(capacity)))
     }
 }
 
 impl<'a> DelayedClaim<'a> {
-    /// `None` if binding the claim is up to the controller.
-    fn of(claim: &'a PersistentVolumeClaim, storage: &'a Storage) -> Option<Self> {
+    /// `None` if binding the claim is left to the PV controller.
+    fn new(claim: &'a PersistentVolumeClaim, storage: &'a Storage) -> Option<Self> {
         let class = storage.class_of(claim)?;
         if !storage::delays_binding(class) || storage::volume_name(claim).is_some() {
             return None;
@@ -130,17 +130,21 @@ impl<'a> DelayedClaim<'a> {
     }
 }
 
-fn usable_claim<'a>(pod: &PodInfo, used: &PodClaim, storage: &'a Storage) -> Result<&'a PersistentVolumeClaim, String> {
-    let name = &used.key.name;
-    let claim = storage.claims.get(&used.key).ok_or_else(|| used.not_found())?;
+fn usable_claim<'a>(
+    pod: &PodInfo,
+    pod_claim: &PodClaim,
+    storage: &'a Storage,
+) -> Result<&'a PersistentVolumeClaim, String> {
+    let name = &pod_claim.key.name;
+    let claim = storage.claims.get(&pod_claim.key).ok_or_else(|| pod_claim.not_found_message())?;
     let mut owners = claim.metadata.owner_references.iter().flatten();
     if claim.status.as_ref().is_some_and(|status| status.phase.as_deref() == Some("Lost")) {
         let volume = storage::volume_name(claim).unwrap_or_default();
         Err(format!("persistentvolumeclaim {name:?} bound to non-existent persistentvolume {volume:?}"))
     } else if claim.is_deleting() {
         Err(format!("persistentvolumeclaim {name:?} is being deleted"))
-    } else if used.ephemeral && !owners.any(|owner| owner.controller == Some(true) && owner.uid == pod.uid()) {
-        Err(format!("PVC {} was not created for pod {} (pod is not owner)", used.key, pod.key()))
+    } else if pod_claim.ephemeral && !owners.any(|owner| owner.controller == Some(true) && owner.uid == pod.uid()) {
+        Err(format!("PVC {} was not created for pod {} (pod is not owner)", pod_claim.key, pod.key()))
     } else {
         Ok(claim)
     }
@@ -150,5 +154,7 @@ fn usable_claim<'a>(pod: &PodInfo, used: &PodClaim, storage: &'a Storage) -> Res
 fn is_in_topology(node: &NodeInfo, term: &TopologySelectorTerm) -> bool {
     let requirements = term.match_label_expressions.as_deref().unwrap_or_default();
     !requirements.is_empty()
-        && requirements.iter().all(|wanted| node.label(&wanted.key).is_some_and(|value| wanted.values.contains(value)))
+        && requirements
+            .iter()
+            .all(|requirement| node.label(&requirement.key).is_some_and(|value| requirement.values.contains(value)))
 }

@@ -1,4 +1,5 @@
-//! VolumeBinding: a Pod runs only where its bound volumes are reachable and its delayed claims can be bound or provisioned.
+//! VolumeBinding: a Pod runs only where its bound volumes are reachable and its delayed claims can be bound or
+//! provisioned.
 
 mod claims;
 mod reservation;
@@ -27,7 +28,7 @@ impl Filter for VolumeBinding {
         if input.pod.claims.is_empty() {
             return Prepared::Skip;
         }
-        match PodClaims::of(input) {
+        match PodClaims::new(input) {
             Ok(claims) => Prepared::Check(Box::new(claims)),
             Err(reason) => Prepared::Refuse(reason),
         }

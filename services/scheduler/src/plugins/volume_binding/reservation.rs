@@ -16,7 +16,7 @@ use crate::model::{NodeInfo, Storage};
 pub(super) struct VolumeReservation {
     /// Each claim, with its volume unless that is to be provisioned.
     bindings: Vec<(ObjectKey, Option<ObjectKey>)>,
-    /// The objects to write. One that another Pod's reservation has changed already is left to that.
+    /// The objects to write, except those that another Pod's reservation has already changed.
     volumes: Vec<Arc<PersistentVolume>>,
     claims: Vec<Arc<PersistentVolumeClaim>>,
 }
@@ -96,7 +96,7 @@ fn is_complete(
         Some(chosen) if storage.volumes.get(chosen).is_none_or(|volume| !storage::refers_to(volume, claim)) => {
             return Err(format!("ClaimRef got reset for pv {:?}", chosen.name));
         }
-        // A provisioner removes the annotation to ask for another node.
+        // A provisioner removes the annotation to request another node.
         None if annotation(&claim.metadata, SELECTED_NODE) != Some(node.name()) => {
             return Err(format!("provisioning failed for PVC {:?}", key.name));
         }

@@ -7,7 +7,7 @@ use trireme_machinery::quantity::Quantity;
 
 use super::claims::{Assignment, PodClaims, Source};
 use super::{NAME, VolumeBinding};
-use crate::framework::{MAX_SCORE, Rate, SchedulingInput, Score};
+use crate::framework::{MAX_SCORE, SchedulingInput, Score, Scorer};
 use crate::model::NodeInfo;
 
 impl Score for VolumeBinding {
@@ -15,11 +15,11 @@ impl Score for VolumeBinding {
         NAME
     }
 
-    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Rate + 'a>> {
+    fn prepare<'a>(&self, input: SchedulingInput<'a>, _: &[&'a NodeInfo]) -> Option<Box<dyn Scorer + 'a>> {
         if input.pod.claims.is_empty() {
             return None;
         }
-        Some(Box::new(PodClaims::of(input).ok()?))
+        Some(Box::new(PodClaims::new(input).ok()?))
     }
 }
 
@@ -30,7 +30,7 @@ struct Usage {
     capacity: f64,
 }
 
-impl Rate for PodClaims<'_> {
+impl Scorer for PodClaims<'_> {
     fn rate(&self, node: &NodeInfo) -> i64 {
         let classes = usage_by_class(&self.assign(node).unwrap_or_default());
         let free: f64 = classes.iter().map(|usage| (1.0 - usage.requested / usage.capacity).max(0.0)).sum();

@@ -1,7 +1,7 @@
 //! The Watch service.
 //!
-//! Each stream is a task that owns its watches. It receives revisions from the state machine and reads any that it missed
-//! from the latest view, so a slow client delays only itself. Revisions are sent in order, once and complete.
+//! Each stream is a task that owns its watches. It receives revisions from the state machine and reads any that it
+//! missed from the latest view, so a slow client delays only itself. Revisions are sent in order, once and complete.
 mod stream;
 mod watcher;
 
@@ -17,15 +17,15 @@ use trireme_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use super::Api;
 
 /// The number of responses buffered before the stream blocks on the client.
-const OUT: usize = 16;
+const RESPONSE_BUFFER: usize = 16;
 
 #[tonic::async_trait]
 impl Watch for Api {
     type WatchStream = Pin<Box<dyn Stream<Item = Result<WatchResponse, Status>> + Send>>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
-        let (out, responses) = mpsc::channel(OUT);
-        let task = stream::WatchStream::new(self.clone(), out);
+        let (tx, responses) = mpsc::channel(RESPONSE_BUFFER);
+        let task = stream::WatchStream::new(self.clone(), tx);
         tokio::spawn(task.run(request.into_inner()));
         Ok(Response::new(Box::pin(ReceiverStream::new(responses))))
     }

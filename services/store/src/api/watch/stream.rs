@@ -16,20 +16,20 @@ use crate::mvcc::Change;
 use crate::raft::{Applied, View};
 
 /// The maximum revisions and bytes per response.
-const BATCH_REVISIONS: usize = 1000;
-const BATCH_BYTES: usize = 1 << 20;
+const MAX_BATCH_REVISIONS: usize = 1000;
+const MAX_BATCH_BYTES: usize = 1 << 20;
 /// The watch ID of a response that belongs to no watch.
 const NO_WATCH: i64 = -1;
 
 /// The client disconnected.
-struct Gone;
+struct Disconnected;
 
-type Sent<T = ()> = Result<T, Gone>;
+type SendResult<T = ()> = Result<T, Disconnected>;
 type Revision = (i64, Arc<[Change]>);
 
 pub(super) struct WatchStream {
     api: Api,
-    out: mpsc::Sender<Result<WatchResponse, Status>>,
+    tx: mpsc::Sender<Result<WatchResponse, Status>>,
     views: watch::Receiver<Arc<View>>,
     recent: broadcast::Receiver<Arc<Applied>>,
     /// All watches have received everything up to this revision.
@@ -39,12 +39,12 @@ pub(super) struct WatchStream {
 }
 
 impl WatchStream {
-    pub(super) fn new(api: Api, out: mpsc::Sender<Result<WatchResponse, Status>>) -> Self {
-        let outlet = api.node.outlet();
+    pub(super) fn new(api: Api, tx: mpsc::Sender<Result<WatchResponse, Status>>) -> Self {
+        let feed = api.node.feed();
         // Subscribe before taking the view, so that no revision is missed in between.
-        let (recent, views) = (outlet.recent.subscribe(), outlet.views.clone());
+        let (recent, views) = (feed.recent.subscribe(), feed.views.clone());
         let position = views.borrow().state.revision;
-        Self { api, out, views, recent, position, watchers: BTreeMap::new(), next_id: 0 }
+        Self { api, tx, views, recent, position, watchers: BTreeMap::new(), next_id: 0 }
     }
 
     /// Runs until the client disconnects or the store shuts down.
@@ -55,31 +55,31 @@ impl WatchStream {
         metrics::gauge!("etcd_debugging_mvcc_watcher_total").decrement(self.watchers.len() as f64);
     }
 
-    async fn serve(&mut self, requests: &mut Streaming<WatchRequest>) -> Sent {
+    async fn serve(&mut self, requests: &mut Streaming<WatchRequest>) -> SendResult {
         let mut ticks = tokio::time::interval(self.api.settings.progress_interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks.tick().await;
-        let out = self.out.clone();
+        let tx = self.tx.clone();
         let mut open = true;
         loop {
             tokio::select! {
                 request = requests.message(), if open => match request {
-                    Ok(Some(request)) => self.take(request).await?,
+                    Ok(Some(request)) => self.handle_request(request).await?,
                     // The client half-closed the stream and may still be reading.
                     Ok(None) => open = false,
                     Err(_) => return Ok(()),
                 },
                 changed = self.views.changed() => {
-                    changed.map_err(|_| Gone)?;
+                    changed.map_err(|_| Disconnected)?;
                     self.advance().await?;
                 }
                 _ = ticks.tick() => self.notify_progress().await?,
-                () = out.closed() => return Ok(()),
+                () = tx.closed() => return Ok(()),
             }
         }
     }
 
-    async fn take(&mut self, request: WatchRequest) -> Sent {
+    async fn handle_request(&mut self, request: WatchRequest) -> SendResult {
         match request.request_union {
             Some(RequestUnion::CreateRequest(create)) => self.create(create).await,
             Some(RequestUnion::CancelRequest(cancel)) => self.cancel(cancel.watch_id).await,
@@ -94,7 +94,7 @@ impl WatchStream {
         }
     }
 
-    async fn create(&mut self, request: WatchCreateRequest) -> Sent {
+    async fn create(&mut self, request: WatchCreateRequest) -> SendResult {
         let view = self.advance().await?;
         let current = view.state.revision;
         let created = WatchResponse { created: true, ..self.response(current) };
@@ -114,23 +114,23 @@ impl WatchStream {
         if request.watch_id != 0 && self.watchers.contains_key(&request.watch_id) {
             return self.send(rejected("mvcc: duplicate watch ID provided on the WatchStream".into())).await;
         }
-        let id = if request.watch_id == 0 { self.free_id() } else { request.watch_id };
+        let id = if request.watch_id == 0 { self.allocate_id() } else { request.watch_id };
         self.send(WatchResponse { watch_id: id, ..created }).await?;
         if from < view.state.compacted {
-            return self.send(compacted(id, self.response(0), view.state.compacted)).await;
+            return self.send(compacted_response(id, self.response(0), view.state.compacted)).await;
         }
         self.watchers.insert(id, watcher);
         metrics::gauge!("etcd_debugging_mvcc_watcher_total").increment(1.0);
-        let mut past = Batch::default();
+        let mut backlog = Batch::default();
         for (revision, changes) in view.state.changes_from(from) {
-            if past.add(revision, changes) {
-                self.show(id, &past.take(), view.state.compacted).await?;
+            if backlog.add(revision, changes) {
+                self.send_events(id, &backlog.take(), view.state.compacted).await?;
             }
         }
-        self.show(id, &past.take(), view.state.compacted).await
+        self.send_events(id, &backlog.take(), view.state.compacted).await
     }
 
-    fn free_id(&mut self) -> i64 {
+    fn allocate_id(&mut self) -> i64 {
         while self.watchers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
@@ -138,7 +138,7 @@ impl WatchStream {
         self.next_id - 1
     }
 
-    async fn cancel(&mut self, id: i64) -> Sent {
+    async fn cancel(&mut self, id: i64) -> SendResult {
         let view = self.advance().await?;
         if self.watchers.remove(&id).is_none() {
             return Ok(());
@@ -148,7 +148,7 @@ impl WatchStream {
     }
 
     /// Sends all watches their events up to the latest view, and returns that view.
-    async fn advance(&mut self) -> Sent<Arc<View>> {
+    async fn advance(&mut self) -> SendResult<Arc<View>> {
         let view = self.views.borrow_and_update().clone();
         let mut batch = Batch::default();
         while self.position < view.state.revision {
@@ -157,62 +157,62 @@ impl WatchStream {
                 Ok(applied) if applied.revision == self.position + 1 => {
                     self.position = applied.revision;
                     if batch.add(applied.revision, &applied.changes) {
-                        self.show_all(&batch.take()).await?;
+                        self.send_to_all(&batch.take()).await?;
                     }
                 }
-                Err(TryRecvError::Closed) => return Err(Gone),
+                Err(TryRecvError::Closed) => return Err(Disconnected),
                 // Some revisions were missed; read them from the view.
                 Ok(_) | Err(TryRecvError::Lagged(_) | TryRecvError::Empty) => {
-                    self.show_all(&batch.take()).await?;
+                    self.send_to_all(&batch.take()).await?;
                     self.catch_up(&view).await?;
                 }
             }
         }
-        self.show_all(&batch.take()).await?;
+        self.send_to_all(&batch.take()).await?;
         Ok(view)
     }
 
-    async fn catch_up(&mut self, view: &View) -> Sent {
-        if self.position + 1 < view.state.first_logged() {
+    async fn catch_up(&mut self, view: &View) -> SendResult {
+        if self.position + 1 < view.state.oldest_logged_revision() {
             self.cancel_compacted(view).await?;
         }
         let mut batch = Batch::default();
         for (revision, changes) in view.state.changes_from(self.position + 1) {
             self.position = revision;
             if batch.add(revision, changes) {
-                self.show_all(&batch.take()).await?;
+                self.send_to_all(&batch.take()).await?;
             }
         }
         self.position = view.state.revision;
-        self.show_all(&batch.take()).await
+        self.send_to_all(&batch.take()).await
     }
 
     /// Cancels the watches whose next revision was compacted. The others resume at the oldest available change.
-    async fn cancel_compacted(&mut self, view: &View) -> Sent {
-        let first = view.state.first_logged();
+    async fn cancel_compacted(&mut self, view: &View) -> SendResult {
+        let first = view.state.oldest_logged_revision();
         self.position = first - 1;
         let compacted_ids: Vec<i64> = self.watchers.iter().filter(|(_, w)| w.from < first).map(|(id, _)| *id).collect();
         for id in compacted_ids {
             self.watchers.remove(&id);
             metrics::gauge!("etcd_debugging_mvcc_watcher_total").decrement(1.0);
-            self.send(compacted(id, self.response(0), view.state.compacted)).await?;
+            self.send(compacted_response(id, self.response(0), view.state.compacted)).await?;
         }
         Ok(())
     }
 
-    async fn show_all(&mut self, revisions: &[Revision]) -> Sent {
+    async fn send_to_all(&mut self, revisions: &[Revision]) -> SendResult {
         if revisions.is_empty() {
             return Ok(());
         }
         for id in self.watchers.keys().copied().collect::<Vec<_>>() {
-            self.show(id, revisions, i64::MIN).await?;
+            self.send_events(id, revisions, i64::MIN).await?;
         }
         Ok(())
     }
 
-    async fn show(&mut self, id: i64, revisions: &[Revision], stripped: i64) -> Sent {
+    async fn send_events(&mut self, id: i64, revisions: &[Revision], compact_revision: i64) -> SendResult {
         let (Some(watcher), Some((last, _))) = (self.watchers.get_mut(&id), revisions.last()) else { return Ok(()) };
-        let events = watcher.events(revisions, stripped);
+        let events = watcher.events(revisions, compact_revision);
         if events.is_empty() {
             return Ok(());
         }
@@ -226,11 +226,11 @@ impl WatchStream {
         Ok(())
     }
 
-    async fn notify_progress(&mut self) -> Sent {
+    async fn notify_progress(&mut self) -> SendResult {
         self.advance().await?;
         let mut idle_ids = Vec::new();
         for (id, watcher) in &mut self.watchers {
-            if watcher.progress && watcher.idle {
+            if watcher.progress_notify && watcher.idle {
                 idle_ids.push(*id);
             }
             watcher.idle = true;
@@ -245,12 +245,12 @@ impl WatchStream {
         WatchResponse { header: self.api.header(revision), ..Default::default() }
     }
 
-    async fn send(&self, response: WatchResponse) -> Sent {
-        self.out.send(Ok(response)).await.map_err(|_| Gone)
+    async fn send(&self, response: WatchResponse) -> SendResult {
+        self.tx.send(Ok(response)).await.map_err(|_| Disconnected)
     }
 }
 
-fn compacted(id: i64, response: WatchResponse, revision: i64) -> WatchResponse {
+fn compacted_response(id: i64, response: WatchResponse, revision: i64) -> WatchResponse {
     WatchResponse { watch_id: id, canceled: true, compact_revision: revision, ..response }
 }
 
@@ -266,7 +266,7 @@ impl Batch {
     fn add(&mut self, revision: i64, changes: &Arc<[Change]>) -> bool {
         self.bytes += changes.iter().map(|c| c.version.size()).sum::<usize>();
         self.revisions.push((revision, changes.clone()));
-        self.bytes >= BATCH_BYTES || self.revisions.len() >= BATCH_REVISIONS
+        self.bytes >= MAX_BATCH_BYTES || self.revisions.len() >= MAX_BATCH_REVISIONS
     }
 
     fn take(&mut self) -> Vec<Revision> {

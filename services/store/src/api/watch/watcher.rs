@@ -10,7 +10,7 @@ use trireme_proto::mvccpb::Event;
 use crate::mvcc::{Bounds, Change};
 
 /// The size at which a response is fragmented, for watches that allow it.
-const FRAGMENT: usize = 2 << 20;
+const FRAGMENT_BYTES: usize = 2 << 20;
 
 /// An open watch.
 pub(super) struct Watcher {
@@ -19,9 +19,9 @@ pub(super) struct Watcher {
     pub(super) from: i64,
     puts: bool,
     deletes: bool,
-    previous: bool,
+    prev_kv: bool,
     pub(super) fragment: bool,
-    pub(super) progress: bool,
+    pub(super) progress_notify: bool,
     /// Nothing was sent since the last progress tick.
     pub(super) idle: bool,
 }
@@ -32,49 +32,49 @@ impl Watcher {
         // An empty key means the smallest possible key.
         let key = if request.key.is_empty() { bytes::Bytes::from_static(&[0]) } else { request.key.clone() };
         let bounds = Bounds::new(key, &request.range_end);
-        let without = |filter: FilterType| request.filters.contains(&(filter as i32));
+        let has_filter = |filter: FilterType| request.filters.contains(&(filter as i32));
         (!bounds.is_empty()).then(|| Self {
             bounds,
             from,
-            puts: !without(FilterType::Noput),
-            deletes: !without(FilterType::Nodelete),
-            previous: request.prev_kv,
+            puts: !has_filter(FilterType::Noput),
+            deletes: !has_filter(FilterType::Nodelete),
+            prev_kv: request.prev_kv,
             fragment: request.fragment,
-            progress: request.progress_notify,
+            progress_notify: request.progress_notify,
             idle: true,
         })
     }
 
-    /// Returns this watch's events in `revisions`. Previous versions are unavailable at or before `stripped`.
-    pub(super) fn events(&self, revisions: &[(i64, Arc<[Change]>)], stripped: i64) -> Vec<Event> {
-        let wanted = revisions.iter().filter(|(revision, _)| *revision >= self.from);
-        let wanted = wanted.flat_map(|(revision, changes)| changes.iter().map(move |change| (*revision, change)));
-        wanted
-            .filter(|(_, change)| self.sees(change))
-            .map(|(revision, change)| change.to_event(self.previous && revision > stripped))
+    /// Returns this watch's events in `revisions`. Previous versions are unavailable at or before `compact_revision`.
+    pub(super) fn events(&self, revisions: &[(i64, Arc<[Change]>)], compact_revision: i64) -> Vec<Event> {
+        let changes = revisions.iter().filter(|(revision, _)| *revision >= self.from);
+        let changes = changes.flat_map(|(revision, changes)| changes.iter().map(move |change| (*revision, change)));
+        changes
+            .filter(|(_, change)| self.matches(change))
+            .map(|(revision, change)| change.to_event(self.prev_kv && revision > compact_revision))
             .collect()
     }
 
-    fn sees(&self, change: &Change) -> bool {
-        let kind = if change.version.is_deletion() { self.deletes } else { self.puts };
-        kind && self.bounds.contains(&change.version.key)
+    fn matches(&self, change: &Change) -> bool {
+        let is_enabled = if change.version.is_deletion() { self.deletes } else { self.puts };
+        is_enabled && self.bounds.contains(&change.version.key)
     }
 }
 
 /// Splits a response into fragments, each below the size limit where possible.
 pub(super) fn fragments(mut response: WatchResponse) -> Vec<WatchResponse> {
-    if response.encoded_len() < FRAGMENT {
+    if response.encoded_len() < FRAGMENT_BYTES {
         return vec![response];
     }
     let events = std::mem::take(&mut response.events);
-    let empty = response.encoded_len();
-    let (mut parts, mut size) = (vec![response.clone()], empty);
+    let empty_size = response.encoded_len();
+    let (mut parts, mut size) = (vec![response.clone()], empty_size);
     for event in events {
         let length = event.encoded_len() + 6;
         let is_first = parts.last().is_none_or(|part| part.events.is_empty());
-        if !is_first && size + length >= FRAGMENT {
+        if !is_first && size + length >= FRAGMENT_BYTES {
             parts.push(response.clone());
-            size = empty;
+            size = empty_size;
         }
         size += length;
         if let Some(part) = parts.last_mut() {

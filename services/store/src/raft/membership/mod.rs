@@ -1,9 +1,9 @@
 //! Membership changes. Any member accepts one, and the leader validates and applies them one at a time.
 //!
-//! Every new member starts as a learner, so adding one never costs the quorum. One that was added as a voter is promoted by
-//! [`upkeep`] once it has caught up.
+//! Every new member starts as a learner, so adding one never endangers the quorum. A member that was added as a voter
+//! is promoted by [`maintenance`] once it has caught up.
+mod maintenance;
 mod rules;
-mod upkeep;
 mod wire;
 
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tonic::Code;
 use trireme_proto::raft::v1 as pb;
 
-pub(crate) use rules::{MemberChange, Roster};
+pub(crate) use rules::{ClusterConfig, MemberChange};
 
 use super::discovery::Probe;
 use super::network::was_not_sent;
@@ -24,7 +24,7 @@ use super::types::{Member, StoredMembership, stored_membership_from_proto};
 use super::{Node, REQUEST_TIMEOUT};
 use crate::error::{Error, Result};
 
-impl From<&StoredMembership> for Roster {
+impl From<&StoredMembership> for ClusterConfig {
     fn from(stored: &StoredMembership) -> Self {
         let members = stored.nodes().map(|(id, member)| (*id, member.clone())).collect();
         Self { members, voters: stored.voter_ids().collect() }
@@ -33,11 +33,12 @@ impl From<&StoredMembership> for Roster {
 
 impl Node {
     /// The latest membership in this member's log.
-    pub(crate) fn roster(&self) -> Roster {
-        Roster::from(&*self.raft().metrics().borrow().membership_config)
+    pub(crate) fn cluster_config(&self) -> ClusterConfig {
+        ClusterConfig::from(&*self.raft().metrics().borrow().membership_config)
     }
 
-    /// The latest membership and the committed one. Unlike [`Node::roster`], they never lag behind Raft's state.
+    /// The latest membership and the committed one. Unlike [`Node::cluster_config`], they never lag behind Raft's
+    /// state.
     pub(super) async fn memberships(&self) -> Result<(StoredMembership, StoredMembership)> {
         let read = self.raft().with_raft_state(|state| {
             let memberships = [state.membership_state.effective(), state.membership_state.committed()];
@@ -47,18 +48,18 @@ impl Node {
     }
 
     /// Applies a change through the leader, and returns the new membership.
-    pub(crate) async fn change_members(&self, change: MemberChange) -> Result<Roster> {
+    pub(crate) async fn change_members(&self, change: MemberChange) -> Result<ClusterConfig> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         loop {
             let leader = self.leader(deadline).await?;
             let result = if leader == self.id() {
-                let here = tokio::time::timeout_at(deadline, self.change_members_here(&change));
-                here.await.map_err(|_| Error::TimedOut)?
+                let local = tokio::time::timeout_at(deadline, self.change_members_local(&change));
+                local.await.map_err(|_| Error::TimedOut)?
             } else {
-                self.change_members_at(leader, &change, deadline).await
+                self.change_members_remote(leader, &change, deadline).await
             };
             match result {
-                Ok(membership) => return Ok(Roster::from(&membership)),
+                Ok(membership) => return Ok(ClusterConfig::from(&membership)),
                 Err(Error::NotLeader) => {}
                 // A leader never removes itself, so nothing was changed.
                 Err(Error::LeaderChanged) if change == MemberChange::Remove(leader) => {}
@@ -72,7 +73,7 @@ impl Node {
     }
 
     /// Forwards a change. [`Error::NotLeader`] means that nothing was changed.
-    async fn change_members_at(
+    async fn change_members_remote(
         &self,
         leader: u64,
         change: &MemberChange,
@@ -94,20 +95,20 @@ impl Node {
         let membership = stored_membership_from_proto(response.membership.unwrap_or_default());
         // The client's next list from this member must show its change. A removed member receives no more entries.
         if let (Some(entry), Some(_)) = (membership.log_id(), membership.membership().get_node(&self.id())) {
-            self.applied(entry.index, deadline).await?;
+            self.wait_applied(entry.index, deadline).await?;
         }
         Ok(membership)
     }
 
     /// Applies a change as the leader. [`Error::NotLeader`] means that nothing was changed.
-    pub(super) async fn change_members_here(&self, change: &MemberChange) -> Result<StoredMembership> {
-        let _one_at_a_time = self.0.changing.lock().await;
-        if !self.cluster_status().leads || self.is_transferring_leadership() {
+    pub(super) async fn change_members_local(&self, change: &MemberChange) -> Result<StoredMembership> {
+        let _guard = self.0.membership_lock.lock().await;
+        if !self.cluster_status().is_leader || self.is_transferring_leadership() {
             return Err(Error::NotLeader);
         }
-        let roster = Roster::from(&self.memberships().await?.0);
-        let healthy = self.healthy_members(&roster).await;
-        roster.validate(change, &healthy)?;
+        let config = ClusterConfig::from(&self.memberships().await?.0);
+        let healthy = self.healthy_members(&config).await;
+        config.validate(change, &healthy)?;
 
         let operation = match change.clone() {
             MemberChange::Add { id, peer_urls, learner } => {
@@ -117,14 +118,14 @@ impl Node {
             MemberChange::Promote(id) if self.is_in_sync(id).await => ChangeMembers::AddVoterIds([id].into()),
             MemberChange::Promote(_) => return Err(Error::LearnerNotReady),
             MemberChange::Remove(id) if id == self.id() => {
-                let successor = roster.voters.intersection(&healthy).find(|other| **other != id);
-                self.hand_over(*successor.ok_or(Error::Unhealthy)?).await?;
+                let successor = config.voters.intersection(&healthy).find(|other| **other != id);
+                self.transfer_leadership(*successor.ok_or(Error::Unhealthy)?).await?;
                 return Err(Error::NotLeader);
             }
-            MemberChange::Remove(id) if roster.voters.contains(&id) => ChangeMembers::RemoveVoters([id].into()),
+            MemberChange::Remove(id) if config.voters.contains(&id) => ChangeMembers::RemoveVoters([id].into()),
             MemberChange::Remove(id) => ChangeMembers::RemoveNodes([id].into()),
             MemberChange::Update { id, peer_urls } => {
-                let member = roster.members.get(&id).ok_or(Error::MemberNotFound)?.clone();
+                let member = config.members.get(&id).ok_or(Error::MemberNotFound)?.clone();
                 ChangeMembers::SetNodes([(id, Member { peer_urls, ..member })].into())
             }
         };
@@ -134,7 +135,7 @@ impl Node {
         Ok(membership)
     }
 
-    /// The caller holds the `changing` lock.
+    /// Commits a membership change. The caller must hold `membership_lock`.
     async fn commit_membership(&self, operation: ChangeMembers<u64, Member>) -> Result<()> {
         let commit = tokio::time::timeout(REQUEST_TIMEOUT, self.raft().change_membership(operation, false));
         match commit.await.map_err(|_| Error::TimedOut)? {
@@ -147,9 +148,9 @@ impl Node {
     }
 
     /// The members that respond and may vote.
-    async fn healthy_members(&self, roster: &Roster) -> BTreeSet<u64> {
-        let health = join_all(roster.members.iter().map(|(id, member)| self.is_healthy(*id, member))).await;
-        roster.members.keys().zip(health).filter(|(_, healthy)| *healthy).map(|(id, _)| *id).collect()
+    async fn healthy_members(&self, config: &ClusterConfig) -> BTreeSet<u64> {
+        let health = join_all(config.members.iter().map(|(id, member)| self.is_healthy(*id, member))).await;
+        config.members.keys().zip(health).filter(|(_, healthy)| *healthy).map(|(id, _)| *id).collect()
     }
 
     async fn is_healthy(&self, id: u64, member: &Member) -> bool {
@@ -157,7 +158,7 @@ impl Node {
             return true;
         }
         match self.0.peers.probe(id, member).await {
-            Probe::Reported(report) => report.identity.member_id == id && report.may_vote,
+            Probe::Reported(report) => report.identity.member_id == id && report.can_vote,
             Probe::Legacy => true,
             Probe::Unreachable(_) => false,
         }
@@ -166,6 +167,6 @@ impl Node {
     /// Whether a member receives the leader's current log within an election timeout.
     async fn is_in_sync(&self, id: u64) -> bool {
         let last = self.cluster_status().last_index;
-        self.has_matched(id, Some(last), Instant::now() + self.0.settings.election).await.is_ok()
+        self.wait_for_match(id, Some(last), Instant::now() + self.0.settings.election_timeout).await.is_ok()
     }
 }

@@ -16,15 +16,15 @@ pub(crate) enum MemberChange {
     Update { id: u64, peer_urls: Vec<String> },
 }
 
-/// The members and their roles.
+/// The cluster configuration: the members and their roles.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Roster {
+pub(crate) struct ClusterConfig {
     pub members: BTreeMap<u64, Member>,
     /// The members that count towards a quorum now.
     pub voters: BTreeSet<u64>,
 }
 
-impl Roster {
+impl ClusterConfig {
     /// Whether `id` stays a learner until an operator promotes it.
     pub(crate) fn is_learner(&self, id: u64) -> bool {
         !self.voters.contains(&id) && self.members.get(&id).is_some_and(|member| !member.pending_voter)
@@ -41,17 +41,19 @@ impl Roster {
                 self.validate_urls(*id, peer_urls)?;
                 self.validate_add(*learner, healthy)
             }
-            MemberChange::Promote(id) => self.known(*id).and_then(|()| self.validate_promote(*id, healthy)),
-            MemberChange::Remove(id) => self.known(*id).and_then(|()| self.validate_remove(*id, healthy)),
-            MemberChange::Update { id, peer_urls } => self.known(*id).and_then(|()| self.validate_urls(*id, peer_urls)),
+            MemberChange::Promote(id) => self.check_exists(*id).and_then(|()| self.validate_promote(*id, healthy)),
+            MemberChange::Remove(id) => self.check_exists(*id).and_then(|()| self.validate_remove(*id, healthy)),
+            MemberChange::Update { id, peer_urls } => {
+                self.check_exists(*id).and_then(|()| self.validate_urls(*id, peer_urls))
+            }
         }
     }
 
     fn validate_add(&self, learner: bool, healthy: &BTreeSet<u64>) -> Result<()> {
-        let voting = self.voting();
-        // The new member counts as unavailable, except beside a single member, which could never grow otherwise.
+        let voting = self.voting_members();
+        // The new member counts as unavailable, except in a single-member cluster, which could never grow otherwise.
         let needed = if voting.len() == 1 { 1 } else { quorum(voting.len() + 1) };
-        if !learner && self.started(&voting, healthy) < needed {
+        if !learner && self.count_started(&voting, healthy) < needed {
             return Err(Error::NotEnoughStartedMembers);
         }
         if voting.intersection(healthy).count() < needed {
@@ -70,9 +72,9 @@ impl Roster {
         if !healthy.contains(&id) {
             return Err(Error::LearnerNotReady);
         }
-        let mut voting = self.voting();
+        let mut voting = self.voting_members();
         voting.insert(id);
-        if self.started(&voting, healthy) < quorum(voting.len()) {
+        if self.count_started(&voting, healthy) < quorum(voting.len()) {
             return Err(Error::NotEnoughStartedMembers);
         }
         Ok(())
@@ -82,10 +84,10 @@ impl Roster {
         if !self.voters.contains(&id) {
             return Ok(());
         }
-        let mut remaining = self.voting();
+        let mut remaining = self.voting_members();
         remaining.remove(&id);
         let needed = quorum(remaining.len());
-        if self.started(&remaining, healthy) < needed {
+        if self.count_started(&remaining, healthy) < needed {
             return Err(Error::NotEnoughStartedMembers);
         }
         if remaining.intersection(healthy).count() < needed {
@@ -96,21 +98,21 @@ impl Roster {
 
     fn validate_urls(&self, id: u64, urls: &[String]) -> Result<()> {
         let others = self.members.iter().filter(|(other, _)| **other != id);
-        let mut taken = others.flat_map(|(_, member)| &member.peer_urls);
-        if taken.any(|url| urls.contains(url)) { Err(Error::PeerUrlExists) } else { Ok(()) }
+        let mut other_urls = others.flat_map(|(_, member)| &member.peer_urls);
+        if other_urls.any(|url| urls.contains(url)) { Err(Error::PeerUrlExists) } else { Ok(()) }
     }
 
-    fn known(&self, id: u64) -> Result<()> {
+    fn check_exists(&self, id: u64) -> Result<()> {
         if self.members.contains_key(&id) { Ok(()) } else { Err(Error::MemberNotFound) }
     }
 
     /// The members that vote, or will once they have caught up.
-    fn voting(&self) -> BTreeSet<u64> {
+    fn voting_members(&self) -> BTreeSet<u64> {
         self.members.keys().copied().filter(|id| !self.is_learner(*id)).collect()
     }
 
     /// Counts those of `ids` that have ever run. A healthy one has, even if the membership does not record it yet.
-    fn started(&self, ids: &BTreeSet<u64>, healthy: &BTreeSet<u64>) -> usize {
+    fn count_started(&self, ids: &BTreeSet<u64>, healthy: &BTreeSet<u64>) -> usize {
         let has_started = |id: &&u64| healthy.contains(id) || self.members.get(id).is_some_and(Member::has_started);
         ids.iter().filter(has_started).count()
     }
@@ -128,15 +130,15 @@ mod tests {
     /// Validates against members 1, 2, …, one per letter: `V` is a healthy voter, `d` a voter that is down, `p` a voter
     /// that was added but never started, `L` a healthy learner and `l` one that never started.
     fn validate(members: &str, change: &MemberChange) -> Result<()> {
-        let (mut roster, mut healthy) = (Roster::default(), BTreeSet::new());
+        let (mut config, mut healthy) = (ClusterConfig::default(), BTreeSet::new());
         for (kind, id) in members.chars().zip(1..) {
             let client_urls = if "VdL".contains(kind) { urls(id) } else { Vec::new() };
             let member = Member { peer_urls: urls(id), client_urls, pending_voter: kind == 'p', ..Member::default() };
-            roster.members.insert(id, member);
-            roster.voters.extend("Vd".contains(kind).then_some(id));
+            config.members.insert(id, member);
+            config.voters.extend("Vd".contains(kind).then_some(id));
             healthy.extend(kind.is_uppercase().then_some(id));
         }
-        roster.validate(change, &healthy)
+        config.validate(change, &healthy)
     }
 
     fn urls(id: u64) -> Vec<String> {

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use openraft::LogIdOptionExt as _;
 use trireme_proto::raft::v1 as pb;
 
-use super::super::snapshot_store::Damaged;
+use super::super::snapshot_store::DamagedSnapshot;
 use super::super::types::{Entry, LogId, Vote, entry_from_proto, entry_size, log_id_from_proto, vote_from_proto};
 use crate::error::{Error, Result};
 
@@ -81,8 +81,8 @@ impl Contents {
     }
 
     /// Whether the log's final frame only purges up to a leader's snapshot that never reached the disk, and everything
-    /// before it is intact. Earlier versions left this behind when killed during an install. Dropping the frame is safe:
-    /// the member keeps its vote and every entry that it acknowledged.
+    /// before it is intact. Earlier versions left this behind when killed during an install. Dropping the frame is
+    /// safe: the member keeps its vote and every entry that it acknowledged.
     pub(super) fn is_orphaned_purge(&self, frame: &pb::LogFrame, snapshot: Option<LogId>, in_first_file: bool) -> bool {
         let purge = frame.purged.map(log_id_from_proto);
         let only_purges = frame.entries.is_empty() && frame.vote.is_none() && frame.truncate.is_none();
@@ -93,19 +93,24 @@ impl Contents {
 
     /// Recovers from an older snapshot, or from none, because the later ones are damaged. The log must hold all their
     /// entries, including the last one with a matching term, since this member may have acknowledged them.
-    pub(super) fn replace_damaged_snapshots(&mut self, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<()> {
+    pub(super) fn replace_damaged_snapshots(
+        &mut self,
+        snapshot: Option<LogId>,
+        damaged: &[DamagedSnapshot],
+    ) -> Result<()> {
         let Some(newest) = damaged.first() else { return Ok(()) };
-        let begins = snapshot.map_or(0, |id| id.index + 1);
+        let next_index = snapshot.map_or(0, |id| id.index + 1);
         let first = self.entries.front().map(|entry| entry.log_id.index);
-        if first.is_none_or(|first| first > begins) {
-            return Err(newest.unrecoverable(format!("it does not reach back to entry {begins}")));
+        if first.is_none_or(|first| first > next_index) {
+            return Err(newest.unrecoverable(format!("it does not reach back to entry {next_index}")));
         }
-        for lost in damaged {
+        for damaged_snapshot in damaged {
             let mut ids = self.entries.iter().map(|entry| entry.log_id);
-            let Some(last) = ids.find(|id| (id.index, id.leader_id.term) == lost.last) else {
-                return Err(
-                    lost.unrecoverable(format!("it does not hold entry {} of term {}", lost.last.0, lost.last.1))
-                );
+            let Some(last) = ids.find(|id| (id.index, id.leader_id.term) == damaged_snapshot.last) else {
+                return Err(damaged_snapshot.unrecoverable(format!(
+                    "it does not hold entry {} of term {}",
+                    damaged_snapshot.last.0, damaged_snapshot.last.1
+                )));
             };
             // Snapshots contain only committed entries.
             self.committed = self.committed.max(Some(last));

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use trireme_proto::raft::v1 as pb;
 
-use super::super::frame::{FILE_HEAD, decode_frame, encode_frame, file_head, is_cut_off, without_padding};
+use super::super::frame::{FILE_HEADER_LEN, decode_frame, encode_file_header, encode_frame, is_torn, without_padding};
 use super::super::types::LogId;
 use super::contents::Contents;
 use super::locations::Locations;
-use crate::data_dir::create_own;
+use crate::data_dir::create_private;
 use crate::error::{Error, Result};
 
-pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
+pub(super) fn file_path(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number:016x}.wal"))
 }
 
@@ -23,7 +23,7 @@ pub(super) fn file_numbers(dir: &Path) -> Result<Vec<u64>> {
         let name = entry?.file_name();
         if let Some(number) = name.to_str().and_then(|n| n.strip_suffix(".wal")) {
             numbers.push(
-                u64::from_str_radix(number, 16).map_err(|_| Error::data(&dir.join(&name), "not a log file's name"))?,
+                u64::from_str_radix(number, 16).map_err(|_| Error::data(&dir.join(&name), "invalid log file name"))?,
             );
         }
     }
@@ -32,9 +32,9 @@ pub(super) fn file_numbers(dir: &Path) -> Result<Vec<u64>> {
 }
 
 pub(super) fn create_file(dir: &Path, number: u64, state: &pb::LogFrame) -> Result<(File, u64)> {
-    let path = path_of(dir, number);
-    let mut file = create_own(&path)?;
-    let mut bytes = file_head(number);
+    let path = file_path(dir, number);
+    let mut file = create_private(&path)?;
+    let mut bytes = encode_file_header(number);
     bytes.extend_from_slice(&encode_frame(state)?);
     file.write_all(&bytes)?;
     file.sync_all()?;
@@ -46,24 +46,25 @@ pub(super) fn create_file(dir: &Path, number: u64, state: &pb::LogFrame) -> Resu
 /// reached the disk, the file cannot hold acknowledged entries.
 pub(super) fn is_initialized(path: &Path, number: u64) -> Result<bool> {
     let bytes = std::fs::read(path)?;
-    let head = file_head(number);
-    if bytes.len() < FILE_HEAD {
-        return Ok(!head.starts_with(&bytes) && bytes.iter().any(|byte| *byte != 0));
+    let header = encode_file_header(number);
+    if bytes.len() < FILE_HEADER_LEN {
+        return Ok(!header.starts_with(&bytes) && bytes.iter().any(|byte| *byte != 0));
     }
-    if bytes[..FILE_HEAD] != head[..] {
+    if bytes[..FILE_HEADER_LEN] != header[..] {
         return Ok(bytes.iter().any(|byte| *byte != 0));
     }
-    Ok(decode_frame(&bytes[FILE_HEAD..]).is_some()
-        || !is_cut_off(&bytes, FILE_HEAD)
-        || has_sound(&bytes, FILE_HEAD + 1))
+    Ok(decode_frame(&bytes[FILE_HEADER_LEN..]).is_some()
+        || !is_torn(&bytes, FILE_HEADER_LEN)
+        || has_valid_frame(&bytes, FILE_HEADER_LEN + 1))
 }
 
 /// Whether a valid frame starts at or after `from`.
-fn has_sound(bytes: &[u8], from: usize) -> bool {
+fn has_valid_frame(bytes: &[u8], from: usize) -> bool {
     (from..bytes.len()).any(|at| decode_frame(&bytes[at..]).is_some())
 }
 
-/// Reads a file into `contents` and `locations`. Padding, a torn write or an orphaned purge at the end of the last file is removed.
+/// Reads a file into `contents` and `locations`. Padding, a torn write or an orphaned purge at the end of the last file
+/// is removed.
 pub(super) fn read_file(
     path: &Path,
     number: u64,
@@ -73,14 +74,14 @@ pub(super) fn read_file(
     locations: &Locations,
 ) -> Result<()> {
     let bytes = std::fs::read(path)?;
-    if bytes.get(..FILE_HEAD) != Some(&file_head(number)[..]) {
+    if bytes.get(..FILE_HEADER_LEN) != Some(&encode_file_header(number)[..]) {
         return Err(Error::data(path, "not a log file of this format"));
     }
-    let mut at = FILE_HEAD;
+    let mut at = FILE_HEADER_LEN;
     let end = if is_last { without_padding(&bytes).len() } else { bytes.len() };
     while at < end {
         let Some((frame, length)) = decode_frame(&bytes[at..]) else {
-            if !is_last || has_sound(&bytes, at + 1) || !is_cut_off(&bytes, at) {
+            if !is_last || has_valid_frame(&bytes, at + 1) || !is_torn(&bytes, at) {
                 return Err(Error::data(path, format!("log is damaged at byte {at}")));
             }
             tracing::warn!(file = %path.display(), at, dropped = end - at, "discarded a torn write");

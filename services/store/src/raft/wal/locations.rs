@@ -12,7 +12,7 @@ use trireme_proto::raft::v1 as pb;
 
 use super::super::frame::decode_frame;
 use super::super::types::{Entry, entry_from_proto};
-use super::files::path_of;
+use super::files::file_path;
 use crate::error::{Error, Result};
 
 /// The durable frames that have entries, in order. Clones share them.
@@ -47,34 +47,34 @@ impl Locations {
         let (first, last) = (index(frame.entries.first()), index(frame.entries.last()));
         let mut frames = self.frames.lock();
         if let Some(from) = frame.truncate.map(|id| id.index).into_iter().chain(first).min() {
-            while frames.pop_back_if(|known| known.indexes.start >= from).is_some() {}
-            if let Some(known) = frames.back_mut() {
-                known.indexes.end = known.indexes.end.min(from);
+            while frames.pop_back_if(|location| location.indexes.start >= from).is_some() {}
+            if let Some(location) = frames.back_mut() {
+                location.indexes.end = location.indexes.end.min(from);
             }
         }
         frames.extend(first.zip(last).map(|(first, last)| Location { indexes: first..last + 1, file, offset, length }));
         if let Some(purged) = frame.purged {
-            while frames.pop_front_if(|known| known.indexes.end <= purged.index + 1).is_some() {}
+            while frames.pop_front_if(|location| location.indexes.end <= purged.index + 1).is_some() {}
         }
     }
 
     /// Whether an entry can be read.
     pub(in crate::raft) fn contains(&self, index: u64) -> bool {
         let frames = self.frames.lock();
-        let frame = frames.get(frames.partition_point(|known| known.indexes.end <= index));
+        let frame = frames.get(frames.partition_point(|location| location.indexes.end <= index));
         frame.is_some_and(|frame| frame.indexes.contains(&index))
     }
 
     /// Prepares to read a range of entries.
     pub(in crate::raft) fn open(&self, indexes: &Range<u64>) -> Result<OpenFrames> {
         let frames = self.frames.lock();
-        let from = frames.range(frames.partition_point(|known| known.indexes.end <= indexes.start)..);
+        let remaining = frames.range(frames.partition_point(|location| location.indexes.end <= indexes.start)..);
         let mut open = OpenFrames(Vec::new());
-        for frame in from.take_while(|frame| frame.indexes.start < indexes.end) {
+        for frame in remaining.take_while(|frame| frame.indexes.start < indexes.end) {
             let file = if let Some((_, file)) = open.0.last().filter(|(previous, _)| previous.file == frame.file) {
                 file.clone()
             } else {
-                let path = path_of(&self.dir, frame.file);
+                let path = file_path(&self.dir, frame.file);
                 let file = File::open(&path).map_err(|e| Error::file(&path, e))?;
                 Arc::new((path, file))
             };

@@ -1,11 +1,12 @@
 //! The write-ahead log: append-only files of [frames](super::frame), each made durable as a whole.
 //!
 //! A file's first frame repeats the vote and the committed and purged indexes, so earlier files can be deleted. A torn
-//! write can only be the last frame of the last file, and is dropped on opening. A bad frame without an unwritten sector
-//! (etcd's test), or with valid frames after it, means corruption. That is an error, since the frame may have been
-//! acknowledged.
+//! write can only be the last frame of the last file, and is dropped on opening. A bad frame without an unwritten
+//! sector (etcd's test), or with valid frames after it, means corruption. That is an error, since the frame may have
+//! been acknowledged.
 //!
-//! The last file may end in zeros. Frames overwrite them, so that most syncs need not update the file's size and extents.
+//! The last file may end in zeros. Frames overwrite them, so that most syncs need not update the file's size and
+//! extents.
 mod contents;
 mod files;
 mod locations;
@@ -20,21 +21,21 @@ use std::path::{Path, PathBuf};
 use trireme_proto::raft::v1 as pb;
 
 pub(super) use contents::Contents;
-use files::{create_file, file_numbers, is_initialized, path_of, read_file};
+use files::{create_file, file_numbers, file_path, is_initialized, read_file};
 pub(super) use locations::Locations;
 
 use super::frame::encode_frame;
-use super::snapshot_store::Damaged;
+use super::snapshot_store::DamagedSnapshot;
 use super::types::{LogId, log_id_to_proto, vote_to_proto};
-use crate::data_dir::make_dir;
+use crate::data_dir::create_dir_durably;
 use crate::error::{Error, Result};
 
 /// The size at which the log is rotated.
-const FILE_SIZE: u64 = 16 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
 /// How many zeros are written ahead of a frame.
-const PADDING: u64 = 256 << 10;
+const PADDING_BYTES: u64 = 256 << 10;
 /// Larger frames are not padded, since too few of them would fit into the padding.
-const MAX_PADDED_FRAME: usize = 32 << 10;
+const MAX_PADDED_FRAME_BYTES: usize = 32 << 10;
 
 struct OldFile {
     path: PathBuf,
@@ -51,7 +52,7 @@ pub(super) struct Wal {
     /// The length of the file, with its padding.
     length: u64,
     last_index: u64,
-    old: VecDeque<OldFile>,
+    old_files: VecDeque<OldFile>,
     vote: Option<pb::Vote>,
     committed: Option<pb::LogId>,
     purged: Option<pb::LogId>,
@@ -61,27 +62,27 @@ pub(super) struct Wal {
 impl Wal {
     /// Opens or creates the log in a directory. The log and the latest snapshot, which covers up to `snapshot`, must
     /// together hold everything, including the contents of damaged snapshots. Fails if either was lost.
-    pub(super) fn open(dir: &Path, snapshot: Option<LogId>, damaged: &[Damaged]) -> Result<(Self, Contents)> {
-        make_dir(dir).map_err(|e| Error::file(dir, e))?;
+    pub(super) fn open(dir: &Path, snapshot: Option<LogId>, damaged: &[DamagedSnapshot]) -> Result<(Self, Contents)> {
+        create_dir_durably(dir).map_err(|e| Error::file(dir, e))?;
         let mut contents = Contents { with_purged: !damaged.is_empty(), ..Contents::default() };
         let mut numbers = file_numbers(dir)?;
         // Only an uninitialized file is skipped. It is removed once everything else is known to be valid.
         let last = numbers.last().copied();
         let uninitialized = match last {
-            Some(last) if !is_initialized(&path_of(dir, last), last)? => numbers.pop(),
+            Some(last) if !is_initialized(&file_path(dir, last), last)? => numbers.pop(),
             _ => None,
         };
         if let Some(gap) = numbers.windows(2).find(|pair| pair[0] + 1 != pair[1]) {
-            return Err(Error::data(&path_of(dir, gap[0] + 1), "log file is missing"));
+            return Err(Error::data(&file_path(dir, gap[0] + 1), "log file is missing"));
         }
-        let held = snapshot.map(|id| id.index).max(damaged.first().map(|newest| newest.last.0));
-        if let (true, Some(index)) = (numbers.is_empty(), held) {
+        let snapshot_index = snapshot.map(|id| id.index).max(damaged.first().map(|newest| newest.last.0));
+        if let (true, Some(index)) = (numbers.is_empty(), snapshot_index) {
             let reason = format!("the log is missing, but there is a snapshot up to entry {index}");
             return Err(Error::data(dir, reason));
         }
         let (mut old, locations) = (VecDeque::new(), Locations::new(dir));
         for (i, number) in numbers.iter().enumerate() {
-            let path = path_of(dir, *number);
+            let path = file_path(dir, *number);
             read_file(&path, *number, i + 1 == numbers.len(), snapshot, &mut contents, &locations)?;
             old.push_back(OldFile { path, last_index: contents.last().map_or(0, |id| id.index) });
         }
@@ -111,7 +112,7 @@ impl Wal {
             return Err(Error::data(dir, reason));
         }
         if let Some(number) = uninitialized {
-            std::fs::remove_file(path_of(dir, number))?;
+            std::fs::remove_file(file_path(dir, number))?;
         }
         let committed = contents.committed.as_ref().map(log_id_to_proto);
         let (vote, purged) = (contents.vote.as_ref().map(vote_to_proto), purged_on_disk.as_ref().map(log_id_to_proto));
@@ -119,7 +120,7 @@ impl Wal {
         let (file, number, size) = match numbers.last() {
             Some(number) => {
                 old.pop_back();
-                let file = OpenOptions::new().read(true).write(true).open(path_of(dir, *number))?;
+                let file = OpenOptions::new().read(true).write(true).open(file_path(dir, *number))?;
                 let size = file.metadata()?.len();
                 (file, *number, size)
             }
@@ -129,26 +130,38 @@ impl Wal {
             }
         };
         let dir = dir.into();
-        let wal = Self { dir, file, number, size, length: size, last_index, old, vote, committed, purged, locations };
+        let wal = Self {
+            dir,
+            file,
+            number,
+            size,
+            length: size,
+            last_index,
+            old_files: old,
+            vote,
+            committed,
+            purged,
+            locations,
+        };
         Ok((wal, contents))
     }
 
-    /// A handle that follows later writes.
+    /// A shared handle, which also reflects later writes.
     pub(super) fn locations(&self) -> Locations {
         self.locations.clone()
     }
 
     /// Appends a frame and makes it durable.
     pub(super) fn write(&mut self, frame: &pb::LogFrame) -> Result<()> {
-        if self.size >= FILE_SIZE {
-            self.next_file()?;
+        if self.size >= MAX_FILE_BYTES {
+            self.rotate()?;
         }
         let mut bytes = encode_frame(frame)?;
         let frame_length = bytes.len();
         let end = self.size + frame_length as u64;
-        if end > self.length && bytes.len() <= MAX_PADDED_FRAME {
+        if end > self.length && bytes.len() <= MAX_PADDED_FRAME_BYTES {
             // Frames cover all padding by the time the file is rotated.
-            bytes.resize(bytes.len() + PADDING.min(FILE_SIZE.saturating_sub(end)) as usize, 0);
+            bytes.resize(bytes.len() + PADDING_BYTES.min(MAX_FILE_BYTES.saturating_sub(end)) as usize, 0);
         }
         self.file.write_all_at(&bytes, self.size)?;
         self.file.sync_data()?;
@@ -162,25 +175,25 @@ impl Wal {
         self.committed = frame.committed.or(self.committed);
         if frame.purged.is_some() {
             self.purged = frame.purged;
-            self.drop_old()?;
+            self.remove_purged_files()?;
         }
         Ok(())
     }
 
-    fn next_file(&mut self) -> Result<()> {
+    fn rotate(&mut self) -> Result<()> {
         let state =
             pb::LogFrame { vote: self.vote, committed: self.committed, purged: self.purged, ..Default::default() };
         let (file, size) = create_file(&self.dir, self.number + 1, &state)?;
-        self.old.push_back(OldFile { path: path_of(&self.dir, self.number), last_index: self.last_index });
+        self.old_files.push_back(OldFile { path: file_path(&self.dir, self.number), last_index: self.last_index });
         (self.file, self.size, self.length, self.number) = (file, size, size, self.number + 1);
         Ok(())
     }
 
     /// Removes files whose entries are all purged, oldest first.
-    fn drop_old(&mut self) -> Result<()> {
+    fn remove_purged_files(&mut self) -> Result<()> {
         let purged = self.purged.as_ref().map_or(0, |id| id.index);
-        while self.old.front().is_some_and(|old| old.last_index <= purged) {
-            if let Some(old) = self.old.pop_front() {
+        while self.old_files.front().is_some_and(|old| old.last_index <= purged) {
+            if let Some(old) = self.old_files.pop_front() {
                 std::fs::remove_file(old.path)?;
             }
         }

@@ -1,14 +1,14 @@
 //! Tests of torn writes, corruption, rotation and missing files.
 
-use super::super::frame::{FILE_HEAD, FRAME_HEAD, SECTOR};
-use super::super::snapshot_store::Damaged;
+use super::super::frame::{FILE_HEADER_LEN, FRAME_HEADER_LEN, SECTOR_BYTES};
+use super::super::snapshot_store::DamagedSnapshot;
 use super::super::types::{LogId, Vote};
 use super::*;
 
-/// Opens a log as if there were a snapshot of all that was purged.
+/// Opens a log as if a snapshot covered all purged entries.
 fn open(dir: &Path) -> Result<(Wal, Contents)> {
-    let all = LogId::new(openraft::CommittedLeaderId::new(1, 1), u64::MAX);
-    Wal::open(dir, (!file_numbers(dir)?.is_empty()).then_some(all), &[])
+    let snapshot = LogId::new(openraft::CommittedLeaderId::new(1, 1), u64::MAX);
+    Wal::open(dir, (!file_numbers(dir)?.is_empty()).then_some(snapshot), &[])
 }
 
 fn entry(index: u64) -> pb::Entry {
@@ -21,9 +21,9 @@ fn frame(indexes: impl IntoIterator<Item = u64>) -> pb::LogFrame {
 }
 
 /// Makes the next write rotate the log.
-fn fill(wal: &mut Wal) {
+fn force_rotation(wal: &mut Wal) {
     wal.file.set_len(wal.size).unwrap();
-    wal.size = FILE_SIZE;
+    wal.size = MAX_FILE_BYTES;
 }
 
 fn indexes(contents: &Contents) -> Vec<u64> {
@@ -35,12 +35,12 @@ fn only_a_torn_write_is_dropped() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&frame(1..=3)).unwrap();
-    let whole = wal.size;
+    let intact_len = wal.size;
     wal.write(&frame(4..=5)).unwrap();
-    let bytes = std::fs::read(path_of(dir.path(), 1)).unwrap();
-    for cut in whole as usize..wal.size as usize {
+    let bytes = std::fs::read(file_path(dir.path(), 1)).unwrap();
+    for cut in intact_len as usize..wal.size as usize {
         let dir = tempfile::tempdir().unwrap();
-        std::fs::write(path_of(dir.path(), 1), &bytes[..cut]).unwrap();
+        std::fs::write(file_path(dir.path(), 1), &bytes[..cut]).unwrap();
         let (mut wal, contents) = open(dir.path()).unwrap();
         assert_eq!(indexes(&contents), [1, 2, 3], "cut at {cut}");
         wal.write(&frame([4])).unwrap();
@@ -55,14 +55,14 @@ fn a_write_into_the_padding_may_lose_any_of_its_sectors() {
     wal.write(&frame([1])).unwrap();
     let start = wal.size as usize;
     wal.write(&frame(2..=150)).unwrap();
-    let path = path_of(dir.path(), 1);
+    let path = file_path(dir.path(), 1);
     let bytes = std::fs::read(&path).unwrap();
-    assert_eq!(bytes.len(), start + PADDING as usize);
-    let sectors = (wal.size as usize).div_ceil(SECTOR);
+    assert_eq!(bytes.len(), start + PADDING_BYTES as usize);
+    let sectors = (wal.size as usize).div_ceil(SECTOR_BYTES);
     for lost in 0..1 << sectors {
         let mut torn = bytes.clone();
         for sector in (0..sectors).filter(|sector| lost >> sector & 1 == 1) {
-            torn[start.max(sector * SECTOR)..(sector + 1) * SECTOR].fill(0);
+            torn[start.max(sector * SECTOR_BYTES)..(sector + 1) * SECTOR_BYTES].fill(0);
         }
         std::fs::write(&path, torn).unwrap();
         let last = if lost == 0 { 150 } else { 1 };
@@ -80,7 +80,7 @@ fn a_rotated_file_has_no_padding() {
         let entry = pb::Entry { payload: Some(pb::entry::Payload::Batch(pb::Batch { proposals })), ..entry(index) };
         pb::LogFrame { entries: vec![entry], ..Default::default() }
     };
-    for frame in [large(1, FILE_SIZE - 1000), frame([2]), large(3, 1000), frame([4])] {
+    for frame in [large(1, MAX_FILE_BYTES - 1000), frame([2]), large(3, 1000), frame([4])] {
         wal.write(&frame).unwrap();
     }
     assert_eq!(file_numbers(dir.path()).unwrap(), [1, 2]);
@@ -91,9 +91,9 @@ fn a_rotated_file_has_no_padding() {
 fn a_file_with_a_torn_header_is_recreated() {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
-    let bytes = std::fs::read(path_of(dir.path(), 1)).unwrap();
+    let bytes = std::fs::read(file_path(dir.path(), 1)).unwrap();
     for cut in 0..bytes.len() {
-        std::fs::write(path_of(dir.path(), 1), &bytes[..cut]).unwrap();
+        std::fs::write(file_path(dir.path(), 1), &bytes[..cut]).unwrap();
         let (mut wal, contents) = Wal::open(dir.path(), None, &[]).unwrap();
         assert!(contents.entries.is_empty());
         wal.write(&frame([1])).unwrap();
@@ -106,17 +106,19 @@ fn a_file_with_a_torn_header_is_recreated() {
 fn a_corrupt_start_of_the_last_file_is_rejected_and_nothing_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
-    let first_frame = FILE_HEAD..wal.size as usize;
+    let first_frame = FILE_HEADER_LEN..wal.size as usize;
     for indexes in [0..=2, 3..=4, 5..=5] {
         wal.write(&frame(indexes)).unwrap();
     }
-    let path = path_of(dir.path(), 1);
-    let sound = std::fs::read(&path).unwrap();
-    for flipped in (0..FILE_HEAD).chain(first_frame) {
-        let mut bytes = sound.clone();
+    let path = file_path(dir.path(), 1);
+    let intact = std::fs::read(&path).unwrap();
+    for flipped in (0..FILE_HEADER_LEN).chain(first_frame) {
+        let mut bytes = intact.clone();
         bytes[flipped] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
-        let error = Wal::open(dir.path(), None, &[]).err().unwrap_or_else(|| panic!("byte {flipped} is missed"));
+        let error = Wal::open(dir.path(), None, &[])
+            .err()
+            .unwrap_or_else(|| panic!("corruption of byte {flipped} was not detected"));
         assert!(error.to_string().contains("0000000000000001.wal"), "{error}");
         assert_eq!(std::fs::read(&path).unwrap(), bytes, "byte {flipped}");
     }
@@ -127,15 +129,15 @@ fn an_uninitialized_file_is_removed_only_after_validation() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&frame(0..=2)).unwrap();
-    let partial = path_of(dir.path(), 3);
-    for left in [&[][..], &[0; 600], b"trireme-w"] {
-        std::fs::write(&partial, left).unwrap();
-        let error = Wal::open(dir.path(), Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 9)), &[]);
+    let partial = file_path(dir.path(), 3);
+    for partial_bytes in [&[][..], &[0; 600], b"trireme-w"] {
+        std::fs::write(&partial, partial_bytes).unwrap();
+        let result = Wal::open(dir.path(), Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), 9)), &[]);
         // The only fault is that file 2 is missing, which is not checked for an uninitialized file.
-        assert!(error.is_ok() && !partial.exists());
+        assert!(result.is_ok() && !partial.exists());
     }
     std::fs::write(&partial, []).unwrap();
-    std::fs::write(path_of(dir.path(), 1), b"something else that is long enough to have a head").unwrap();
+    std::fs::write(file_path(dir.path(), 1), b"something else that is long enough to have a head").unwrap();
     assert!(Wal::open(dir.path(), None, &[]).is_err() && partial.exists());
 }
 
@@ -147,22 +149,22 @@ fn corruption_before_valid_frames_is_rejected() {
     let at = wal.size as usize;
     wal.write(&frame([2])).unwrap();
     wal.write(&frame([3])).unwrap();
-    let path = path_of(dir.path(), 1);
+    let path = file_path(dir.path(), 1);
     let mut bytes = std::fs::read(&path).unwrap();
-    bytes[at + FRAME_HEAD] ^= 1;
+    bytes[at + FRAME_HEADER_LEN] ^= 1;
     std::fs::write(&path, bytes).unwrap();
     let error = open(dir.path()).err().unwrap();
     assert!(error.to_string().contains("damaged"), "{error}");
 }
 
 #[test]
-fn truncation_and_purge_survive_and_old_files_go() {
+fn truncation_and_purge_persist_and_remove_old_files() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&frame(1..=5)).unwrap();
     let truncate = entry(4).log_id;
     wal.write(&pb::LogFrame { truncate, entries: vec![entry(4)], ..Default::default() }).unwrap();
-    fill(&mut wal);
+    force_rotation(&mut wal);
     let vote = Some(pb::Vote { leader: Some(pb::Leader { term: 3, node_id: 7 }), committed: true });
     wal.write(&pb::LogFrame { vote, ..frame([5]) }).unwrap();
     assert_eq!(file_numbers(dir.path()).unwrap(), [1, 2]);
@@ -181,10 +183,10 @@ fn purges_around_a_rotation_leave_no_gap() {
     let (mut wal, _) = open(dir.path()).unwrap();
     wal.write(&frame(1..=5)).unwrap();
     wal.write(&purge(3)).unwrap();
-    fill(&mut wal);
+    force_rotation(&mut wal);
     wal.write(&frame([6, 7])).unwrap();
     wal.write(&purge(6)).unwrap();
-    assert_eq!(file_numbers(dir.path()).unwrap(), [2], "the file with entries up to 5 has gone");
+    assert_eq!(file_numbers(dir.path()).unwrap(), [2], "the file with entries up to 5 should be removed");
     let (_, contents) = open(dir.path()).unwrap();
     assert_eq!(indexes(&contents), [7]);
     assert_eq!(contents.purged.map(|id| id.index), Some(6));
@@ -207,26 +209,26 @@ fn a_complete_but_corrupt_last_frame_is_rejected() {
     wal.write(&frame([1])).unwrap();
     let at = wal.size as usize;
     wal.write(&frame(2..=200)).unwrap();
-    let path = path_of(dir.path(), 1);
+    let path = file_path(dir.path(), 1);
     let bytes = std::fs::read(&path).unwrap();
-    for flipped in [at, at + 5, at + FRAME_HEAD, wal.size as usize - 1] {
+    for flipped in [at, at + 5, at + FRAME_HEADER_LEN, wal.size as usize - 1] {
         let mut damaged = bytes.clone();
         damaged[flipped] ^= 0x40;
         std::fs::write(&path, &damaged).unwrap();
-        let error = open(dir.path()).err().unwrap_or_else(|| panic!("byte {flipped} is missed"));
+        let error = open(dir.path()).err().unwrap_or_else(|| panic!("corruption of byte {flipped} was not detected"));
         assert!(error.to_string().contains("damaged"), "{error}");
     }
     // An unwritten sector means a torn write, whatever follows it.
     let mut unwritten = bytes.clone();
-    let sector = (at / SECTOR + 1) * SECTOR;
-    assert!(sector + SECTOR < wal.size as usize);
-    unwritten[sector..sector + SECTOR].fill(0);
+    let sector = (at / SECTOR_BYTES + 1) * SECTOR_BYTES;
+    assert!(sector + SECTOR_BYTES < wal.size as usize);
+    unwritten[sector..sector + SECTOR_BYTES].fill(0);
     std::fs::write(&path, &unwritten).unwrap();
     assert_eq!(indexes(&open(dir.path()).unwrap().1), [1]);
 }
 
 #[test]
-fn a_log_or_a_snapshot_that_is_lost_is_noticed() {
+fn a_missing_log_or_snapshot_is_detected() {
     let dir = tempfile::tempdir().unwrap();
     let snapshot = |index| Some(LogId::new(openraft::CommittedLeaderId::new(1, 1), index));
     let open_error = |snapshot| Wal::open(dir.path(), snapshot, &[]).err().unwrap().to_string();
@@ -234,7 +236,7 @@ fn a_log_or_a_snapshot_that_is_lost_is_noticed() {
         assert!(open_error(snapshot(7)).contains("the log is missing, but there is a snapshot up to entry 7"));
     }
     // The same applies to an emptied file.
-    std::fs::write(path_of(dir.path(), 1), []).unwrap();
+    std::fs::write(file_path(dir.path(), 1), []).unwrap();
     assert!(open_error(snapshot(7)).contains("the log is missing"));
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&frame(1..=5)).unwrap();
@@ -245,9 +247,9 @@ fn a_log_or_a_snapshot_that_is_lost_is_noticed() {
     assert!(Wal::open(dir.path(), snapshot(3), &[]).is_ok());
 }
 
-fn damaged(dir: &Path, last: (u64, u64)) -> Damaged {
+fn damaged(dir: &Path, last: (u64, u64)) -> DamagedSnapshot {
     let name = format!("{:016x}-{:016x}.snap", last.0, last.1);
-    Damaged { path: dir.join(name), last, error: Error::Corrupt("snapshot is damaged".into()) }
+    DamagedSnapshot { path: dir.join(name), last, error: Error::Corrupt("snapshot is damaged".into()) }
 }
 
 #[test]
@@ -258,7 +260,7 @@ fn the_log_replaces_a_damaged_snapshot_that_it_covers() {
     wal.write(&frame(0..=9)).unwrap();
     wal.write(&pb::LogFrame { purged: entry(6).log_id, ..Default::default() }).unwrap();
     let (_, contents) = Wal::open(dir.path(), snapshot(8), &[]).unwrap();
-    assert_eq!(indexes(&contents), [7, 8, 9], "with the snapshot, what it holds is not read");
+    assert_eq!(indexes(&contents), [7, 8, 9], "purged entries are not loaded when the snapshot is intact");
 
     // Recover from an older snapshot and from none. Both can be repeated until there is a new snapshot.
     for _ in 0..2 {
@@ -298,9 +300,9 @@ fn a_log_without_its_start_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
     wal.write(&frame(0..=2)).unwrap();
-    fill(&mut wal);
+    force_rotation(&mut wal);
     wal.write(&frame([3])).unwrap();
-    std::fs::remove_file(path_of(dir.path(), 1)).unwrap();
+    std::fs::remove_file(file_path(dir.path(), 1)).unwrap();
     let error = Wal::open(dir.path(), None, &[]).err().unwrap().to_string();
     assert!(error.contains("the log begins with entry 3, but there is no snapshot"), "{error}");
 }
@@ -332,7 +334,7 @@ fn a_purge_is_not_undone_if_acknowledged_entries_would_be_lost() {
         let (mut wal, _) = Wal::open(dir.path(), None, &[]).unwrap();
         wal.write(&frame(0..=2)).unwrap();
         if rotate {
-            fill(&mut wal);
+            force_rotation(&mut wal);
         }
         for frame in frames {
             wal.write(&frame).unwrap();

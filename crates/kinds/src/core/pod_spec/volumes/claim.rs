@@ -8,18 +8,18 @@ use crate::core::pod_spec::resources::quantity_value;
 use crate::metadata;
 
 pub(super) fn ephemeral(source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, errors: &mut ErrorList) {
-    match source.given("volumeClaimTemplate") {
+    match source.get_opt("volumeClaimTemplate") {
         None => errors.push(field::required(&source.path.child("volumeClaimTemplate"), "")),
         Some(template) => {
-            metadata::of_template(&template.get("metadata"), errors);
+            metadata::validate_template(&template.get("metadata"), errors);
             claim_spec(&template.get("spec"), errors);
         }
     }
     let name = volume.str("name");
     if let Some(pod) = pod.filter(|_| !name.is_empty()) {
         let claim = format!("{pod}-{name}");
-        for wrong in names::is_dns1123_subdomain(&claim) {
-            volume.invalid("name", format!("PVC name {claim:?}: {wrong}"), errors);
+        for message in names::is_dns1123_subdomain(&claim) {
+            volume.invalid("name", format!("PVC name {claim:?}: {message}"), errors);
         }
     }
 }
@@ -27,15 +27,15 @@ pub(super) fn ephemeral(source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>,
 const ACCESS_MODES: [&str; 4] = ["ReadOnlyMany", "ReadWriteMany", "ReadWriteOnce", "ReadWriteOncePod"];
 
 /// Validates access modes.
-pub(crate) fn access_modes(spec: &Node<'_>, why: &str, errors: &mut ErrorList) {
-    spec.required_as("accessModes", why, errors);
+pub(crate) fn access_modes(spec: &Node<'_>, detail: &str, errors: &mut ErrorList) {
+    spec.required_with_detail("accessModes", detail, errors);
     let modes: Vec<&str> = spec.list("accessModes").iter().map(Node::text).collect();
     let at = spec.path.child("accessModes");
     for mode in modes.iter().filter(|m| !ACCESS_MODES.contains(m)) {
         errors.push(field::not_supported(&at, mode, ACCESS_MODES));
     }
-    let pod = modes.contains(&"ReadWriteOncePod");
-    if pod && modes.iter().any(|m| *m != "ReadWriteOncePod" && ACCESS_MODES.contains(m)) {
+    let has_rwop = modes.contains(&"ReadWriteOncePod");
+    if has_rwop && modes.iter().any(|m| *m != "ReadWriteOncePod" && ACCESS_MODES.contains(m)) {
         errors.push(field::forbidden(&at, "may not use ReadWriteOncePod with other access modes"));
     }
 }
@@ -45,7 +45,7 @@ pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     access_modes(spec, "at least 1 access mode is required", errors);
     spec.selector("selector", errors);
     let at = spec.path.child("resources").key("storage");
-    match spec.get("resources").get("requests").given("storage") {
+    match spec.get("resources").get("requests").get_opt("storage") {
         None => errors.push(field::required(&at, "")),
         Some(storage) => {
             let storage = Node { value: storage.value, path: at };
@@ -58,12 +58,12 @@ pub(crate) fn claim_spec(spec: &Node<'_>, errors: &mut ErrorList) {
     }
     for key in ["storageClassName", "volumeAttributesClassName"] {
         if !spec.is_empty(key) {
-            spec.named(key, names::is_dns1123_subdomain, errors);
+            spec.check_name(key, names::is_dns1123_subdomain, errors);
         }
     }
     spec.one_of("volumeMode", &["Block", "Filesystem"], errors);
     for key in ["dataSource", "dataSourceRef"] {
-        if let Some(source) = spec.given(key) {
+        if let Some(source) = spec.get_opt(key) {
             data_source(&source, errors);
         }
     }
@@ -88,13 +88,13 @@ fn data_source(source: &Node<'_>, errors: &mut ErrorList) {
     source.required("kind", errors);
     if source.is_empty("apiGroup") {
         if source.str("kind") != "PersistentVolumeClaim" {
-            let why = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
-            errors.push(field::invalid(&source.path, source.str("kind"), why));
+            let detail = "must be 'PersistentVolumeClaim' when referencing the default apiGroup";
+            errors.push(field::invalid(&source.path, source.str("kind"), detail));
         }
     } else {
-        source.named("apiGroup", names::is_dns1123_subdomain, errors);
+        source.check_name("apiGroup", names::is_dns1123_subdomain, errors);
     }
     if !source.is_empty("namespace") {
-        source.named("namespace", names::is_dns1123_label, errors);
+        source.check_name("namespace", names::is_dns1123_label, errors);
     }
 }

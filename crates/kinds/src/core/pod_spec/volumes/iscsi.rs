@@ -7,34 +7,34 @@ use trireme_machinery::field::{self, ErrorList};
 
 use crate::check::Node;
 
-pub(super) const TOO_LONG_PORTAL: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is specified.";
+pub(super) const PORTAL_TOO_LONG: &str = "Total length of <volume name>:<iscsi.targetPortal> must be under 64 characters if iscsi.initiatorName is specified.";
 
-pub(super) fn iscsi(source: &Node<'_>, no_prefix: &str, errors: &mut ErrorList) {
+pub(super) fn iscsi(source: &Node<'_>, bad_prefix_detail: &str, errors: &mut ErrorList) {
     source.required("targetPortal", errors);
     if source.required("iqn", errors)
-        && let Some(why) = qualified_name(source.str("iqn"), no_prefix)
+        && let Some(detail) = qualified_name(source.str("iqn"), bad_prefix_detail)
     {
-        source.invalid("iqn", why, errors);
+        source.invalid("iqn", detail, errors);
     }
-    source.within("lun", 0, 255, errors);
+    source.in_range("lun", 0, 255, errors);
     if (source.flag("chapAuthDiscovery") || source.flag("chapAuthSession")) && !source.has("secretRef") {
         errors.push(field::required(&source.path.child("secretRef"), ""));
     }
-    if let Some(initiator) = source.given("initiatorName")
-        && let Some(why) = qualified_name(initiator.text(), no_prefix)
+    if let Some(initiator) = source.get_opt("initiatorName")
+        && let Some(detail) = qualified_name(initiator.text(), bad_prefix_detail)
     {
-        errors.push(field::invalid(&source.path.child("initiatorname"), initiator.text(), why));
+        errors.push(field::invalid(&source.path.child("initiatorname"), initiator.text(), detail));
     }
 }
 
 /// Validates an iSCSI node name.
-fn qualified_name<'a>(name: &str, no_prefix: &'a str) -> Option<&'a str> {
+fn qualified_name<'a>(name: &str, bad_prefix_detail: &'a str) -> Option<&'a str> {
     static NAME: LazyLock<Option<Regex>> = LazyLock::new(|| {
         let iqn = r"iqn\.[0-9]{4}-[0-9]{2}\.[[:alnum:].-]+:[^,;*&$|\s]+";
         Regex::new(&format!("^({iqn}|eui.[[:alnum:]]{{16}}|naa.[[:alnum:]]{{32}})$")).ok()
     });
     if !["iqn", "eui", "naa"].iter().any(|prefix| name.starts_with(prefix)) {
-        return Some(no_prefix);
+        return Some(bad_prefix_detail);
     }
     (!NAME.as_ref()?.is_match(name)).then_some("must be valid format")
 }

@@ -21,16 +21,16 @@ pub(crate) use persistent::persistent_sources;
 use super::paths::local_path;
 use crate::check::Node;
 use claim::ephemeral;
-use iscsi::{TOO_LONG_PORTAL, iscsi};
+use iscsi::{PORTAL_TOO_LONG, iscsi};
 use projected::{downward_file, keys_to_paths, projections};
-use storage::shared;
-use types::{ONE_TYPE, TYPES};
+use storage::common_source;
+use types::{MULTIPLE_TYPES, TYPES};
 
 /// Validates the volumes and returns the valid ones by name.
 pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut ErrorList) -> HashMap<&'a str, &'a Value> {
     let volumes = spec.list("volumes");
     let pod = pod.filter(|name| !name.is_empty());
-    let created: Vec<String> = match pod {
+    let ephemeral_claims: Vec<String> = match pod {
         Some(pod) => {
             volumes.iter().filter(|v| v.has("ephemeral")).map(|v| format!("{pod}-{}", v.str("name"))).collect()
         }
@@ -38,19 +38,19 @@ pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut Erro
     };
     let mut valid = HashMap::new();
     for volume in &volumes {
-        let mut own = sources(volume, pod);
+        let mut volume_errors = sources(volume, pod);
         let name = volume.str("name");
-        volume.required_name("name", names::is_dns1123_label, &mut own);
+        volume.required_name("name", names::is_dns1123_label, &mut volume_errors);
         if valid.contains_key(name) {
-            own.push(field::duplicate(&volume.path.child("name"), name));
+            volume_errors.push(field::duplicate(&volume.path.child("name"), name));
         }
-        if own.is_empty() {
+        if volume_errors.is_empty() {
             valid.insert(name, volume.value);
         } else {
-            errors.extend(own);
+            errors.extend(volume_errors);
         }
         let claim = volume.get("persistentVolumeClaim");
-        if created.iter().any(|c| c == claim.str("claimName")) {
+        if ephemeral_claims.iter().any(|c| c == claim.str("claimName")) {
             claim.invalid("claimName", "must not reference a PVC that gets created for an ephemeral volume", errors);
         }
     }
@@ -61,7 +61,7 @@ pub(super) fn validate<'a>(spec: &Node<'a>, pod: Option<&str>, errors: &mut Erro
 fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
     let mut errors = ErrorList::new();
     let mut found = false;
-    if let Some(dir) = volume.given("emptyDir") {
+    if let Some(dir) = volume.get_opt("emptyDir") {
         found = true;
         if dir.get("sizeLimit").quantity().is_some_and(|q| q.is_negative()) {
             errors.push(field::forbidden(
@@ -77,15 +77,15 @@ fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
             ));
         }
     }
-    for (key, said, too_many) in TYPES {
-        let Some(source) = volume.given(key) else { continue };
+    for (key, error_key, extra_type_key) in TYPES {
+        let Some(source) = volume.get_opt(key) else { continue };
         if found {
-            errors.push(field::forbidden(&volume.path.child(too_many), ONE_TYPE));
+            errors.push(field::forbidden(&volume.path.child(extra_type_key), MULTIPLE_TYPES));
             continue;
         }
         found = true;
-        let source = Node { value: source.value, path: volume.path.child(said) };
-        of_pod(key, &source, volume, pod, &mut errors);
+        let source = Node { value: source.value, path: volume.path.child(error_key) };
+        validate_source(key, &source, volume, pod, &mut errors);
     }
     if !found {
         errors.push(field::required(&volume.path, "must specify a volume type"));
@@ -93,7 +93,7 @@ fn sources(volume: &Node<'_>, pod: Option<&str>) -> ErrorList {
     errors
 }
 
-fn of_pod(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, errors: &mut ErrorList) {
+fn validate_source(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, errors: &mut ErrorList) {
     match key {
         "gitRepo" => {
             source.required("repository", errors);
@@ -114,7 +114,7 @@ fn of_pod(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, er
             iscsi(source, "must be valid format starting with iqn, eui, or naa", errors);
             let total = volume.str("name").len() + 1 + source.str("targetPortal").len();
             if source.has("initiatorName") && total > 64 {
-                volume.invalid("name", TOO_LONG_PORTAL, errors);
+                volume.invalid("name", PORTAL_TOO_LONG, errors);
             }
         }
         "downwardAPI" => {
@@ -129,7 +129,7 @@ fn of_pod(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, er
         }
         "csi" => {
             source.csi_driver("driver", errors);
-            if let Some(secret) = source.given("nodePublishSecretRef")
+            if let Some(secret) = source.get_opt("nodePublishSecretRef")
                 && secret.required("name", errors)
             {
                 let name = secret.str("name");
@@ -143,6 +143,6 @@ fn of_pod(key: &str, source: &Node<'_>, volume: &Node<'_>, pod: Option<&str>, er
             source.one_of("pullPolicy", &["Always", "IfNotPresent", "Never"], errors);
         }
         "local" => {}
-        key => shared(key, source, errors),
+        key => common_source(key, source, errors),
     }
 }

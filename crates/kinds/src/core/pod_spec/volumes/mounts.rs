@@ -10,13 +10,13 @@ use crate::check::Node;
 use crate::core::pod_spec::paths::local_path;
 
 /// The values of one field across the items.
-fn texts<'a>(items: &[Node<'a>], key: &str) -> HashSet<&'a str> {
+fn field_values<'a>(items: &[Node<'a>], key: &str) -> HashSet<&'a str> {
     items.iter().map(|item| item.str(key)).collect()
 }
 
 pub(in crate::core::pod_spec) fn mounts(container: &Node<'_>, volumes: &HashMap<&str, &Value>, errors: &mut ErrorList) {
     let devices = container.list("volumeDevices");
-    let devices = ["name", "devicePath"].map(|key| texts(&devices, key));
+    let devices = ["name", "devicePath"].map(|key| field_values(&devices, key));
     let list = container.path.child("volumeMounts");
     let mut seen = HashSet::new();
     for mount in container.list("volumeMounts") {
@@ -34,8 +34,8 @@ pub(in crate::core::pod_spec) fn mounts(container: &Node<'_>, volumes: &HashMap<
             errors.push(field::invalid(&mount.path.child("name"), name, "must not already exist in volumeDevices"));
         }
         if devices[1].contains(path) {
-            let why = "must not already exist as a path in volumeDevices";
-            errors.push(field::invalid(&mount.path.child("mountPath"), path, why));
+            let detail = "must not already exist as a path in volumeDevices";
+            errors.push(field::invalid(&mount.path.child("mountPath"), path, detail));
         }
         local_path(mount.str("subPath"), &list.child("subPath"), errors);
         if !mount.is_empty("subPathExpr") {
@@ -49,12 +49,12 @@ pub(in crate::core::pod_spec) fn mounts(container: &Node<'_>, volumes: &HashMap<
 }
 
 fn propagation(mount: &Node<'_>, container: &Node<'_>, list: &Path, errors: &mut ErrorList) {
-    const KINDS: [&str; 3] = ["Bidirectional", "HostToContainer", "None"];
-    let mode = mount.given("mountPropagation").map(|m| m.text());
+    const MODES: [&str; 3] = ["Bidirectional", "HostToContainer", "None"];
+    let mode = mount.get_opt("mountPropagation").map(|m| m.text());
     if let Some(mode) = mode {
         let at = list.child("mountPropagation");
-        if !KINDS.contains(&mode) {
-            errors.push(field::not_supported(&at, &mode, KINDS));
+        if !MODES.contains(&mode) {
+            errors.push(field::not_supported(&at, &mode, MODES));
         }
         if mode == "Bidirectional" && !container.get("securityContext").flag("privileged") {
             errors.push(field::forbidden(
@@ -64,7 +64,7 @@ fn propagation(mount: &Node<'_>, container: &Node<'_>, list: &Path, errors: &mut
         }
     }
     let at = list.child("recursiveReadOnly");
-    match mount.given("recursiveReadOnly").map(|m| m.text()) {
+    match mount.get_opt("recursiveReadOnly").map(|m| m.text()) {
         None | Some("Disabled") => {}
         Some("Enabled" | "IfPossible") => {
             if !mount.flag("readOnly") {
@@ -87,37 +87,37 @@ pub(in crate::core::pod_spec) fn devices(
     errors: &mut ErrorList,
 ) {
     let mounts = container.list("volumeMounts");
-    let mounts = ["name", "mountPath"].map(|key| texts(&mounts, key));
+    let mounts = ["name", "mountPath"].map(|key| field_values(&mounts, key));
     let (mut names_seen, mut paths_seen) = (HashSet::new(), HashSet::new());
     for device in container.list("volumeDevices") {
         let (name, path) = (device.str("name"), device.str("devicePath"));
-        let (at_name, at_path) = (device.path.child("name"), device.path.child("devicePath"));
+        let (name_field, path_field) = (device.path.child("name"), device.path.child("devicePath"));
         device.required("name", errors);
         if names_seen.contains(&name) {
-            errors.push(field::invalid(&at_name, name, "must be unique"));
+            errors.push(field::invalid(&name_field, name, "must be unique"));
         }
         match volumes.get(name) {
-            None => errors.push(field::not_found(&at_name, name)),
+            None => errors.push(field::not_found(&name_field, name)),
             Some(volume) if volume.get("persistentVolumeClaim").is_none() && volume.get("ephemeral").is_none() => {
-                let why = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
-                errors.push(field::invalid(&at_name, name, why));
+                let detail = "can only use volume source type of PersistentVolumeClaim or Ephemeral for block mode";
+                errors.push(field::invalid(&name_field, name, detail));
             }
             Some(_) => {}
         }
         device.required("devicePath", errors);
         if paths_seen.contains(&path) {
-            errors.push(field::invalid(&at_path, path, "must be unique"));
+            errors.push(field::invalid(&path_field, path, "must be unique"));
         }
         if path.split('/').any(|part| part == "..") {
-            errors.push(field::invalid(&at_path, path, "can not contain backsteps ('..')"));
+            errors.push(field::invalid(&path_field, path, "can not contain backsteps ('..')"));
         } else {
             paths_seen.insert(path);
         }
         if mounts[0].contains(name) {
-            errors.push(field::invalid(&at_name, name, "must not already exist in volumeMounts"));
+            errors.push(field::invalid(&name_field, name, "must not already exist in volumeMounts"));
         }
         if mounts[1].contains(path) {
-            errors.push(field::invalid(&at_path, path, "must not already exist as a path in volumeMounts"));
+            errors.push(field::invalid(&path_field, path, "must not already exist as a path in volumeMounts"));
         }
         if !name.is_empty() {
             names_seen.insert(name);

@@ -3,9 +3,9 @@
 use trireme_machinery::field::{self, ErrorList};
 use trireme_machinery::names;
 
-use super::iscsi::{TOO_LONG_PORTAL, iscsi};
-use super::storage::shared;
-use super::types::{ONE_TYPE, TYPES};
+use super::iscsi::{PORTAL_TOO_LONG, iscsi};
+use super::storage::common_source;
+use super::types::{MULTIPLE_TYPES, TYPES};
 use crate::check::Node;
 use crate::core::pod_spec::paths::no_backsteps;
 
@@ -38,15 +38,15 @@ const ORDER: [&str; 22] = [
 /// Validates a PersistentVolume's sources, of which there must be exactly one. `name` is the volume's name.
 pub(crate) fn persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool, errors: &mut ErrorList) {
     let mut found = false;
-    for &(key, said, too_many) in ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key)) {
-        let Some(source) = spec.given(key) else { continue };
+    for &(key, error_key, extra_type_key) in ORDER.iter().filter_map(|key| TYPES.iter().find(|ty| ty.0 == *key)) {
+        let Some(source) = spec.get_opt(key) else { continue };
         if found && key != "flexVolume" {
-            errors.push(field::forbidden(&spec.path.child(too_many), ONE_TYPE));
+            errors.push(field::forbidden(&spec.path.child(extra_type_key), MULTIPLE_TYPES));
             continue;
         }
         found = true;
-        let source = Node { value: source.value, path: spec.path.child(said) };
-        of_volume(key, &source, name, errors);
+        let source = Node { value: source.value, path: spec.path.child(error_key) };
+        validate_source(key, &source, name, errors);
         if key == "local" && !has_affinity {
             errors.push(field::required(&spec.path.child("nodeAffinity"), "Local volume requires node affinity"));
         }
@@ -56,16 +56,16 @@ pub(crate) fn persistent_sources(spec: &Node<'_>, name: &str, has_affinity: bool
     }
 }
 
-fn of_volume(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorList) {
+fn validate_source(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorList) {
     match key {
         "glusterfs" => {
-            shared(key, source, errors);
-            if let Some(namespace) = source.given("endpointsNamespace") {
+            common_source(key, source, errors);
+            if let Some(namespace) = source.get_opt("endpointsNamespace") {
                 if namespace.text().is_empty() {
-                    let why = "if the endpointnamespace is set, it must be a valid namespace name";
-                    errors.push(field::invalid(&namespace.path, "", why));
+                    let detail = "if the endpointnamespace is set, it must be a valid namespace name";
+                    errors.push(field::invalid(&namespace.path, "", detail));
                 } else {
-                    namespace.is_named(names::is_dns1123_label, errors);
+                    namespace.check_as_name(names::is_dns1123_label, errors);
                 }
             }
         }
@@ -75,22 +75,22 @@ fn of_volume(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorList) {
                 errors.push(field::invalid(
                     &source.path.child("targetportal"),
                     source.str("targetPortal"),
-                    TOO_LONG_PORTAL,
+                    PORTAL_TOO_LONG,
                 ));
             }
             iscsi(source, "must be valid format", errors);
-            if let Some(secret) = source.given("secretRef") {
+            if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("name", errors);
             }
         }
         "cinder" | "storageos" => {
-            shared(key, source, errors);
-            if let Some(secret) = source.given("secretRef") {
+            common_source(key, source, errors);
+            if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("namespace", errors);
             }
         }
         "azureFile" => {
-            shared(key, source, errors);
+            common_source(key, source, errors);
             if source.has("secretNamespace") {
                 source.required("secretNamespace", errors);
             }
@@ -109,12 +109,12 @@ fn of_volume(key: &str, source: &Node<'_>, name: &str, errors: &mut ErrorList) {
                 "nodePublishSecretRef",
                 "nodeExpandSecretRef",
             ] {
-                if let Some(secret) = source.given(key) {
+                if let Some(secret) = source.get_opt(key) {
                     secret.required_name("name", names::is_dns1123_subdomain, errors);
                     secret.required_name("namespace", names::is_dns1123_label, errors);
                 }
             }
         }
-        key => shared(key, source, errors),
+        key => common_source(key, source, errors),
     }
 }

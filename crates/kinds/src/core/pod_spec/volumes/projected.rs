@@ -6,7 +6,7 @@ use trireme_machinery::path::Path;
 
 use crate::check::Node;
 use crate::core::pod_spec::env::{VOLUME_FIELDS, field_ref, resource_ref};
-use crate::core::pod_spec::paths::own_path;
+use crate::core::pod_spec::paths::non_reserved_path;
 use crate::signers;
 
 pub(super) fn keys_to_paths(source: &Node<'_>, errors: &mut ErrorList) {
@@ -19,15 +19,15 @@ pub(super) fn keys_to_paths(source: &Node<'_>, errors: &mut ErrorList) {
 fn key_to_path(item: &Node<'_>, errors: &mut ErrorList) {
     item.required("key", errors);
     item.required("path", errors);
-    own_path(item.str("path"), &item.path.child("path"), errors);
+    non_reserved_path(item.str("path"), &item.path.child("path"), errors);
     item.file_mode("mode", errors);
 }
 
 pub(super) fn downward_file(file: &Node<'_>, at: &Path, errors: &mut ErrorList) {
     let file = Node { value: file.value, path: at.clone() };
     file.required("path", errors);
-    own_path(file.str("path"), &at.child("path"), errors);
-    if let Some(reference) = file.given("fieldRef") {
+    non_reserved_path(file.str("path"), &at.child("path"), errors);
+    if let Some(reference) = file.get_opt("fieldRef") {
         field_ref(&reference, &VOLUME_FIELDS, errors);
         if file.has("resourceFieldRef") {
             errors.push(field::invalid(
@@ -36,7 +36,7 @@ pub(super) fn downward_file(file: &Node<'_>, at: &Path, errors: &mut ErrorList) 
                 "fieldRef and resourceFieldRef can not be specified simultaneously",
             ));
         }
-    } else if let Some(reference) = file.given("resourceFieldRef") {
+    } else if let Some(reference) = file.get_opt("resourceFieldRef") {
         resource_ref(&reference, true, errors);
     } else {
         errors.push(field::required(at, "one of fieldRef and resourceFieldRef is required"));
@@ -46,12 +46,12 @@ pub(super) fn downward_file(file: &Node<'_>, at: &Path, errors: &mut ErrorList) 
 
 pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
     let mut paths: Vec<String> = Vec::new();
-    let mut once = |path: &str, said: &str, errors: &mut ErrorList| {
+    let mut check_unique = |path: &str, bad_value: &str, errors: &mut ErrorList| {
         if path.is_empty() {
             return;
         }
         if paths.iter().any(|p| p == path) {
-            errors.push(field::invalid(&projected.path, said, "conflicting duplicate paths"));
+            errors.push(field::invalid(&projected.path, bad_value, "conflicting duplicate paths"));
         } else {
             paths.push(path.to_owned());
         }
@@ -59,22 +59,22 @@ pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
     for source in projected.list("sources") {
         let mut count = 0;
         for key in ["secret", "configMap"] {
-            let Some(map) = source.given(key) else { continue };
+            let Some(map) = source.get_opt(key) else { continue };
             count += 1;
             map.required("name", errors);
             for item in map.list("items") {
                 key_to_path(&item, errors);
-                once(item.str("path"), map.str("name"), errors);
+                check_unique(item.str("path"), map.str("name"), errors);
             }
         }
-        if let Some(downward) = source.given("downwardAPI") {
+        if let Some(downward) = source.get_opt("downwardAPI") {
             count += 1;
             for file in downward.list("items") {
                 downward_file(&file, &downward.path, errors);
-                once(file.str("path"), file.str("path"), errors);
+                check_unique(file.str("path"), file.str("path"), errors);
             }
         }
-        if let Some(token) = source.given("serviceAccountToken") {
+        if let Some(token) = source.get_opt("serviceAccountToken") {
             count += 1;
             match token.opt_int("expirationSeconds") {
                 None => errors.push(field::required(&token.path.child("expirationSeconds"), "")),
@@ -90,19 +90,19 @@ pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
             if token.is_empty("path") {
                 errors.push(field::required(&at, ""));
             } else {
-                own_path(token.str("path"), &at, errors);
+                non_reserved_path(token.str("path"), &at, errors);
             }
         }
-        if let Some(bundle) = source.given("clusterTrustBundle") {
+        if let Some(bundle) = source.get_opt("clusterTrustBundle") {
             count += 1;
             trust_bundle(&bundle, errors);
-            once(bundle.str("path"), bundle.str("path"), errors);
+            check_unique(bundle.str("path"), bundle.str("path"), errors);
         }
-        if let Some(certificate) = source.given("podCertificate") {
+        if let Some(certificate) = source.get_opt("podCertificate") {
             count += 1;
             pod_certificate(&certificate, errors);
             for key in ["credentialBundlePath", "keyPath", "certificateChainPath"] {
-                once(certificate.str(key), certificate.str(key), errors);
+                check_unique(certificate.str(key), certificate.str(key), errors);
             }
         }
         if count > 1 {
@@ -112,7 +112,7 @@ pub(super) fn projections(projected: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
-    match (bundle.given("name"), bundle.given("signerName")) {
+    match (bundle.get_opt("name"), bundle.get_opt("signerName")) {
         (Some(_), Some(_)) => {
             errors.push(field::invalid(&bundle.path, bundle.value, "only one of name and signerName may be used"))
         }
@@ -120,9 +120,9 @@ fn trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
             if name.text().is_empty() {
                 errors.push(field::required(&name.path, "must be a valid object name"));
             }
-            let wrong = signers::bundle_name(&signers::signer_of_bundle(name.text()), name.text(), false);
-            errors.extend(wrong.into_iter().map(|why| {
-                field::invalid(&name.path, name.text(), format!("not a valid clustertrustbundlename: {why}"))
+            let messages = signers::validate_bundle_name(&signers::signer_of_bundle(name.text()), name.text(), false);
+            errors.extend(messages.into_iter().map(|message| {
+                field::invalid(&name.path, name.text(), format!("not a valid clustertrustbundlename: {message}"))
             }));
             if bundle.has("labelSelector") {
                 bundle.invalid("labelSelector", "labelSelector must be unset if name is specified", errors);
@@ -132,18 +132,18 @@ fn trust_bundle(bundle: &Node<'_>, errors: &mut ErrorList) {
             if signer.text().is_empty() {
                 errors.push(field::required(&signer.path, "must be a valid signer name"));
             }
-            signers::name(&signer, errors);
+            signers::validate_name(&signer, errors);
             bundle.selector("labelSelector", errors);
         }
         (None, None) => errors.push(field::required(&bundle.path, "either name or signerName must be specified")),
     }
     bundle.required("path", errors);
-    own_path(bundle.str("path"), &bundle.path.child("path"), errors);
+    non_reserved_path(bundle.str("path"), &bundle.path.child("path"), errors);
 }
 
 fn pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
     const KEY_TYPES: [&str; 6] = ["RSA3072", "RSA4096", "ECDSAP256", "ECDSAP384", "ECDSAP521", "ED25519"];
-    signers::name(&certificate.get("signerName"), errors);
+    signers::validate_name(&certificate.get("signerName"), errors);
     signers::annotations(&certificate.get("userAnnotations"), errors);
     certificate.always_one_of("keyType", &KEY_TYPES, errors);
     if let Some(seconds) = certificate.opt_int("maxExpirationSeconds") {
@@ -161,7 +161,7 @@ fn pod_certificate(certificate: &Node<'_>, errors: &mut ErrorList) {
     }
     let keys = ["credentialBundlePath", "keyPath", "certificateChainPath"];
     for key in keys.iter().filter(|k| !certificate.is_empty(k)) {
-        own_path(certificate.str(key), &certificate.path.child(key), errors);
+        non_reserved_path(certificate.str(key), &certificate.path.child(key), errors);
     }
     if keys.iter().all(|key| certificate.is_empty(key)) {
         errors.push(field::required(

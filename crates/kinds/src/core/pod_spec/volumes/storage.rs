@@ -7,8 +7,8 @@ use crate::check::Node;
 use crate::core::pod_spec::paths::no_backsteps;
 
 /// Validates a source common to Pod volumes and PersistentVolumes.
-pub(super) fn shared(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
-    let mut all = |keys: &[&str]| {
+pub(super) fn common_source(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
+    let mut require_all = |keys: &[&str]| {
         for key in keys {
             source.required(key, errors);
         }
@@ -16,31 +16,31 @@ pub(super) fn shared(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
     match key {
         "hostPath" => host_path(source, errors),
         "gcePersistentDisk" | "awsElasticBlockStore" => {
-            all(if key == "gcePersistentDisk" { &["pdName"] } else { &["volumeID"] });
+            require_all(if key == "gcePersistentDisk" { &["pdName"] } else { &["volumeID"] });
             if let Some(partition) = source.opt_int("partition").filter(|p| !(0..=255).contains(p)) {
                 errors.push(field::invalid(&source.path.child("partition"), &partition, names::range_error(1, 255)));
             }
         }
         "nfs" => {
-            all(&["server", "path"]);
+            require_all(&["server", "path"]);
             if !source.str("path").starts_with('/') {
                 errors.push(field::invalid(&source.path.child("path"), source.str("path"), "must be an absolute path"));
             }
         }
-        "glusterfs" => all(&["endpoints", "path"]),
+        "glusterfs" => require_all(&["endpoints", "path"]),
         "flocker" => flocker(source, errors),
-        "rbd" => all(&["monitors", "image"]),
-        "cephfs" => all(&["monitors"]),
+        "rbd" => require_all(&["monitors", "image"]),
+        "cephfs" => require_all(&["monitors"]),
         "cinder" => {
-            all(&["volumeID"]);
-            if let Some(secret) = source.given("secretRef") {
+            require_all(&["volumeID"]);
+            if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("name", errors);
             }
         }
         "quobyte" => quobyte(source, errors),
         "fc" => fibre_channel(source, errors),
         "flexVolume" => {
-            all(&["driver"]);
+            require_all(&["driver"]);
             for (option, node) in source.entries("options") {
                 let namespace = format!(".{}", option.split('/').next().unwrap_or(option).to_lowercase());
                 if namespace.ends_with(".kubernetes.io") || namespace.ends_with(".k8s.io") {
@@ -48,21 +48,21 @@ pub(super) fn shared(key: &str, source: &Node<'_>, errors: &mut ErrorList) {
                 }
             }
         }
-        "azureFile" => all(&["secretName", "shareName"]),
-        "vsphereVolume" => all(&["volumePath"]),
-        "photonPersistentDisk" => all(&["pdID"]),
-        "portworxVolume" => all(&["volumeID"]),
+        "azureFile" => require_all(&["secretName", "shareName"]),
+        "vsphereVolume" => require_all(&["volumePath"]),
+        "photonPersistentDisk" => require_all(&["pdID"]),
+        "portworxVolume" => require_all(&["volumeID"]),
         "azureDisk" => azure_disk(source, errors),
         "storageos" => {
             source.required_name("volumeName", names::is_dns1123_label, errors);
             if !source.is_empty("volumeNamespace") {
-                source.named("volumeNamespace", names::is_dns1123_label, errors);
+                source.check_name("volumeNamespace", names::is_dns1123_label, errors);
             }
-            if let Some(secret) = source.given("secretRef") {
+            if let Some(secret) = source.get_opt("secretRef") {
                 secret.required("name", errors);
             }
         }
-        "scaleIO" => all(&["gateway", "system", "volumeName"]),
+        "scaleIO" => require_all(&["gateway", "system", "volumeName"]),
         _ => {}
     }
 }
@@ -95,8 +95,8 @@ fn flocker(source: &Node<'_>, errors: &mut ErrorList) {
 }
 
 fn quobyte(source: &Node<'_>, errors: &mut ErrorList) {
-    let pairs = "must be a host:port pair or multiple pairs separated by commas";
-    if source.required_as("registry", pairs, errors) {
+    let registry_detail = "must be a host:port pair or multiple pairs separated by commas";
+    if source.required_with_detail("registry", registry_detail, errors) {
         if source.str("tenant").len() >= 65 {
             errors.push(field::required(
                 &source.path.child("tenant"),
@@ -107,7 +107,7 @@ fn quobyte(source: &Node<'_>, errors: &mut ErrorList) {
                 let port = pair.rsplit_once(':');
                 let bracketed = pair.starts_with('[') && pair.contains("]:");
                 if port.is_none_or(|(host, _)| host.contains(':') && !bracketed) {
-                    source.invalid("registry", pairs, errors);
+                    source.invalid("registry", registry_detail, errors);
                 }
             }
         }
@@ -128,7 +128,7 @@ fn fibre_channel(source: &Node<'_>, errors: &mut ErrorList) {
     }
     if targets {
         if source.has("lun") {
-            source.within("lun", 0, 255, errors);
+            source.in_range("lun", 0, 255, errors);
         } else {
             errors.push(field::required(&source.path.child("lun"), "lun is required if targetWWNs is specified"));
         }

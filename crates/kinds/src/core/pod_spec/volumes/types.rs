@@ -1,9 +1,10 @@
 //! The types of volumes.
 
 /// The message for more than one volume type.
-pub(super) const ONE_TYPE: &str = "may not specify more than 1 volume type";
+pub(super) const MULTIPLE_TYPES: &str = "may not specify more than 1 volume type";
 
-/// The volume types in validation order, each with the path of its errors and its name when it is an extra type.
+/// The volume types in validation order. Each has its field name, the name used in its errors, and the name used when
+/// it is reported as an extra type.
 pub(super) const TYPES: [(&str, &str, &str); 30] = [
     ("hostPath", "hostPath", "hostPath"),
     ("gitRepo", "gitRepo", "gitRepo"),

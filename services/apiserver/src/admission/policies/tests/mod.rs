@@ -26,30 +26,30 @@ fn kind(group: &str, plural: &str) -> Arc<Kind> {
 fn evaluator(mut objects: Vec<Value>) -> PolicyEvaluator {
     objects
         .push(json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "a", "labels": {"env": "test"}}}));
-    let store = FakeStore::seen(objects);
+    let store = FakeStore::cached(objects);
     let authorizer = authorizer(&store);
     let matcher = Matcher::new(store.clone(), Namespaces::new(store.clone(), kind("", "namespaces")));
     let converter = Converter::new(Clients::new(Arc::new(crate::auth::testing::Objects::default())));
     PolicyEvaluator { objects: store as Arc<dyn Objects>, matcher, converter, authorizer }
 }
 
-/// A policy that matches every write, and its binding. `spec` and `bound` add fields to them.
-fn policy(sort: &str, name: &str, spec: Value, bound: Value) -> [Value; 2] {
-    let object = |kind: String, mut own: Value, more: Value| {
-        own.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
-        json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": {"name": name}, "spec": own})
+/// A policy that matches every write, and its binding. `spec` and `binding_spec` add fields to them.
+fn policy(prefix: &str, name: &str, spec: Value, binding_spec: Value) -> [Value; 2] {
+    let object = |kind: String, mut base: Value, overrides: Value| {
+        base.as_object_mut().unwrap().extend(overrides.as_object().unwrap().clone());
+        json!({"apiVersion": format!("{GROUP}/v1"), "kind": kind, "metadata": {"name": name}, "spec": base})
     };
     let rule = json!({"apiGroups": ["*"], "apiVersions": ["*"], "operations": ["*"], "resources": ["*"]});
     [
-        object(format!("{sort}AdmissionPolicy"), json!({"matchConstraints": {"resourceRules": [rule]}}), spec),
+        object(format!("{prefix}AdmissionPolicy"), json!({"matchConstraints": {"resourceRules": [rule]}}), spec),
         object(
-            format!("{sort}AdmissionPolicyBinding"),
+            format!("{prefix}AdmissionPolicyBinding"),
             json!({"policyName": name, "validationActions": ["Deny"]}),
-            bound,
+            binding_spec,
         ),
     ]
 }
 
-fn map(name: &str, data: Value) -> Value {
+fn config_map(name: &str, data: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "namespace": "a"}, "data": data})
 }

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 use trireme_machinery::schema::decode::Strictness;
 use trireme_machinery::status::Status;
 
-use super::{GROUP, evaluator, kind, map, policy};
+use super::{GROUP, config_map, evaluator, kind, policy};
 use crate::admission::Plugin as _;
 use crate::admission::policies::mutating::MutatingAdmissionPolicy;
 use crate::admission::testing::Write;
@@ -34,10 +34,10 @@ async fn mutated(object: &Value, mutations: &[Value]) -> Result<Value, Status> {
 }
 
 /// The error message of a mutation that fails.
-async fn rejected(object: &Value, mutation: Value) -> String {
+async fn error_message(object: &Value, mutation: Value) -> String {
     let message = mutated(object, &[mutation]).await.unwrap_err().message;
-    let by = "policy 'p' with binding 'p' denied request: ";
-    message.strip_prefix(by).map(str::to_owned).unwrap_or(message)
+    let prefix = "policy 'p' with binding 'p' denied request: ";
+    message.strip_prefix(prefix).map(str::to_owned).unwrap_or(message)
 }
 
 /// A Deployment as the API server sees it: decoded and defaulted.
@@ -62,7 +62,7 @@ fn deployment() -> Value {
 #[tokio::test]
 async fn apply_configuration_is_merged() {
     let object = deployment();
-    let with = |path: &str, value: Value| {
+    let with_field = |path: &str, value: Value| {
         let mut object = object.clone();
         *object.pointer_mut(path).unwrap() = value;
         object
@@ -74,15 +74,15 @@ async fn apply_configuration_is_merged() {
         Object.spec.template.spec.containers{name: "nginx", env: [{"name": "a", "value": "2"}, {"name": "b", "value": "3"}]}]}}}}"#;
     let variables = json!([{"name": "a", "value": "2"}, {"name": "b", "value": "3"}]);
     for (expression, expected) in [
-        (volume, with("/spec/template/spec/volumes", volumes)),
-        (env, with("/spec/template/spec/containers/0/env", variables)),
+        (volume, with_field("/spec/template/spec/volumes", volumes)),
+        (env, with_field("/spec/template/spec/containers/0/env", variables)),
         (
             "Object{spec: Object.spec{replicas: object.spec.replicas % 2 == 0 ? object.spec.replicas + 1 : object.spec.replicas}}",
-            with("/spec/replicas", json!(3)),
+            with_field("/spec/replicas", json!(3)),
         ),
         (
             r#"Object{metadata: Object.metadata{labels: {"y": "2"}}}"#,
-            with("/metadata/labels", json!({"x": "1", "y": "2"})),
+            with_field("/metadata/labels", json!({"x": "1", "y": "2"})),
         ),
     ] {
         assert_eq!(mutated(&object, &[configuration(expression)]).await.unwrap(), expected, "{expression}");
@@ -104,7 +104,7 @@ async fn apply_configuration_is_merged() {
         ("\"I'm a teapot!\"", "must evaluate to Object but got string"),
         ("Object.spec.metadata{}", "must evaluate to Object but got Object.spec.metadata"),
     ] {
-        assert_eq!(rejected(&object, configuration(expression)).await, reason, "{expression}");
+        assert_eq!(error_message(&object, configuration(expression)).await, reason, "{expression}");
     }
 }
 
@@ -118,21 +118,25 @@ async fn json_patch_is_atomic() {
             .map(|object| object["spec"]["replicas"].clone())
             .map_err(|e| e.message)
     };
-    let tested = |value: u8| {
+    let test_then_replace = |value: u8| {
         format!(
             r#"[JSONPatch{{op: "test", path: "/spec/replicas", value: {value}}}, JSONPatch{{op: "replace", path: "/spec/replicas", value: 5}}]"#
         )
     };
-    assert_eq!(replicas(&tested(100)).await.unwrap(), 2, "it tests in vain");
-    assert_eq!(replicas(&tested(2)).await.unwrap(), 5);
-    assert_eq!(replicas(r#"[JSONPatch{op: "remove", path: "/spec/replicas"}]"#).await.unwrap(), 1, "it is defaulted");
+    assert_eq!(replicas(&test_then_replace(100)).await.unwrap(), 2, "a failed test leaves the object unchanged");
+    assert_eq!(replicas(&test_then_replace(2)).await.unwrap(), 5);
+    assert_eq!(
+        replicas(r#"[JSONPatch{op: "remove", path: "/spec/replicas"}]"#).await.unwrap(),
+        1,
+        "the removed field is defaulted"
+    );
     let key = r#"[JSONPatch{op: "add", path: "/metadata/labels/" + jsonpatch.escapeKey("k8s.io/x~y"), value: "true"}]"#;
     let labelled = mutated(&object, &[patch(key)]).await.unwrap();
     assert_eq!(labelled["metadata"]["labels"], json!({"x": "1", "k8s.io/x~y": "true"}));
-    let container = |field: &str, of: &str| {
+    let container = |field: &str, type_name: &str| {
         patch(&format!(
             r#"[JSONPatch{{op: "add", path: "/spec/template/spec/containers/-", value: Object.spec.template.spec.containers{{
-                name: "x", ports: [Object.spec.template.spec.containers.{of}{{{field}: 8080}}]}}}}]"#
+                name: "x", ports: [Object.spec.template.spec.containers.{type_name}{{{field}: 8080}}]}}}}]"#
         ))
     };
     let added = mutated(&object, &[container("containerPort", "ports")]).await.unwrap();
@@ -142,48 +146,50 @@ async fn json_patch_is_atomic() {
     );
     let unknown = "Internal error occurred: strict decoding error: unknown field \
                    \"spec.template.spec.containers[1].ports[0].containerPortZ\"";
-    assert_eq!(rejected(&object, container("containerPortZ", "ports")).await, unknown);
+    assert_eq!(error_message(&object, container("containerPortZ", "ports")).await, unknown);
     let misnamed = "type mismatch: unexpected type name \"Object.spec.template.spec.containers.portsZ\", expected \
                     \"Object.spec.template.spec.containers.ports\", which matches field name path from root Object type";
-    assert_eq!(rejected(&object, container("containerPort", "portsZ")).await, misnamed);
+    assert_eq!(error_message(&object, container("containerPort", "portsZ")).await, misnamed);
     let replace =
         patch(r#"[JSONPatch{op: "replace", path: "/spec/template/spec/containers/-", value: {"name": "x"}}]"#);
     let missing = "JSON Patch: replace operation does not apply: doc is missing key: /spec/template/spec/containers/-: missing value";
-    assert_eq!(rejected(&object, replace).await, missing);
+    assert_eq!(error_message(&object, replace).await, missing);
 }
 
 #[tokio::test]
 async fn denial_names_every_failing_policy() {
-    let wrong = |name: &str, fail_open: &str| {
-        let spec = json!({"mutations": [patch("[JSONPatch{op: object.nope}]")], "failurePolicy": fail_open});
+    let failing_policy = |name: &str, failure_policy: &str| {
+        let spec = json!({"mutations": [patch("[JSONPatch{op: object.nope}]")], "failurePolicy": failure_policy});
         policy("Mutating", name, spec, json!({}))
     };
-    let plugin = plugin([wrong("a", "Fail"), wrong("b", "Ignore"), wrong("c", "Fail")].concat());
-    let rejected = plugin.mutate(&mut Write::by_admin(map("x", json!({}))).attributes()).await.unwrap_err();
-    let reported = |name: &str| {
+    let plugin =
+        plugin([failing_policy("a", "Fail"), failing_policy("b", "Ignore"), failing_policy("c", "Fail")].concat());
+    let rejected = plugin.mutate(&mut Write::by_admin(config_map("x", json!({}))).attributes()).await.unwrap_err();
+    let denial = |name: &str| {
         let reason = "expression '[JSONPatch{op: object.nope}]' resulted in error: no such key: nope";
         format!("policy '{name}' with binding '{name}' denied request: {reason}")
     };
-    assert_eq!((rejected.code, rejected.reason.as_str(), rejected.message.clone()), (403, "Invalid", reported("a")));
+    assert_eq!((rejected.code, rejected.reason.as_str(), rejected.message.clone()), (403, "Invalid", denial("a")));
     let causes = rejected.details.unwrap().causes;
-    assert_eq!(causes.iter().map(|cause| &*cause.message).collect::<Vec<_>>(), [reported("a"), reported("c")]);
+    assert_eq!(causes.iter().map(|cause| &*cause.message).collect::<Vec<_>>(), [denial("a"), denial("c")]);
 }
 
 /// Based on upstream's `TestDispatcher`: the first policy sees the second's change only if it requests reinvocation.
 #[tokio::test]
 async fn policies_are_reinvoked_if_needed() {
-    let add = |name: &str, expression: &str, again: &str| {
-        let spec = json!({"mutations": [configuration(expression)], "reinvocationPolicy": again});
+    let add = |name: &str, expression: &str, reinvocation: &str| {
+        let spec = json!({"mutations": [configuration(expression)], "reinvocationPolicy": reinvocation});
         policy("Mutating", name, spec, json!({}))
     };
-    let count = "Object{data: {'a': has(object.data.b) ? 'after b' : 'before b'}}";
-    for (again, expected) in [("IfNeeded", "after b"), ("Never", "before b")] {
-        let plugin = plugin([add("a", count, again), add("b", "Object{data: {'b': 'yes'}}", "Never")].concat());
-        let mut write = Write::by_admin(map("x", json!({"own": "1"})));
+    let expression_a = "Object{data: {'a': has(object.data.b) ? 'after b' : 'before b'}}";
+    for (reinvocation, expected) in [("IfNeeded", "after b"), ("Never", "before b")] {
+        let plugin =
+            plugin([add("a", expression_a, reinvocation), add("b", "Object{data: {'b': 'yes'}}", "Never")].concat());
+        let mut write = Write::by_admin(config_map("x", json!({"own": "1"})));
         let mut attributes = write.attributes();
         plugin.mutate(&mut attributes).await.unwrap();
-        assert!(attributes.reinvocation.wanted);
-        attributes.reinvocation.is_second = true;
+        assert!(attributes.reinvocation.should_reinvoke);
+        attributes.reinvocation.is_reinvoke = true;
         plugin.mutate(&mut attributes).await.unwrap();
         assert_eq!(write.object["data"], json!({"own": "1", "a": expected, "b": "yes"}));
     }
@@ -197,7 +203,7 @@ async fn unmet_conditions_skip_mutation() {
     });
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
     for (name, expected) in [("x", json!({})), ("other", json!({"a": "b"}))] {
-        let mut write = Write::by_admin(map(name, json!({})));
+        let mut write = Write::by_admin(config_map(name, json!({})));
         plugin.mutate(&mut write.attributes()).await.unwrap();
         let data = write.object.get("data").cloned().unwrap_or(json!({}));
         assert_eq!(data, expected, "{name}");
@@ -209,10 +215,10 @@ async fn policy_is_reinvoked_after_its_own_change() {
     let append = configuration("Object{data: {'a': object.data.a + '+'}}");
     let spec = json!({"mutations": [append], "reinvocationPolicy": "IfNeeded"});
     let plugin = plugin(policy("Mutating", "p", spec, json!({})).to_vec());
-    let mut write = Write::by_admin(map("x", json!({"a": "1"})));
+    let mut write = Write::by_admin(config_map("x", json!({"a": "1"})));
     let mut attributes = write.attributes();
     plugin.mutate(&mut attributes).await.unwrap();
-    attributes.reinvocation.is_second = true;
+    attributes.reinvocation.is_reinvoke = true;
     plugin.mutate(&mut attributes).await.unwrap();
     assert_eq!(write.object["data"]["a"], "1++");
 }

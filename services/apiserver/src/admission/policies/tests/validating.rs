@@ -1,16 +1,21 @@
 use serde_json::{Value, json};
 use trireme_machinery::status::Status;
 
-use super::{GROUP, evaluator, kind, map, policy};
+use super::{GROUP, config_map, evaluator, kind, policy};
 use crate::admission::Plugin as _;
 use crate::admission::policies::validating::ValidatingAdmissionPolicy;
 use crate::admission::testing::Write;
 use crate::contract::Context;
 
 /// One policy's result for a write, and the request context with its warnings and annotations.
-async fn validate_with(more: Vec<Value>, spec: Value, bound: Value, object: Value) -> (Result<(), Status>, Context) {
-    let mut objects = more;
-    objects.extend(policy("Validating", "p", spec, bound));
+async fn validate_with(
+    extra: Vec<Value>,
+    spec: Value,
+    binding_spec: Value,
+    object: Value,
+) -> (Result<(), Status>, Context) {
+    let mut objects = extra;
+    objects.extend(policy("Validating", "p", spec, binding_spec));
     let plugin = ValidatingAdmissionPolicy::new(
         evaluator(objects),
         kind(GROUP, "validatingadmissionpolicies"),
@@ -23,10 +28,10 @@ async fn validate_with(more: Vec<Value>, spec: Value, bound: Value, object: Valu
 
 /// The denial message without its prefix.
 async fn rejection(spec: Value) -> Option<String> {
-    let (result, _) = validate_with(vec![], spec, json!({}), map("x", json!({"n": "1"}))).await;
+    let (result, _) = validate_with(vec![], spec, json!({}), config_map("x", json!({"n": "1"}))).await;
     let rejected = result.err()?;
-    let by = "configmaps \"x\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'p' denied request: ";
-    Some(rejected.message.strip_prefix(by).unwrap_or(&rejected.message).to_owned())
+    let prefix = "configmaps \"x\" is forbidden: ValidatingAdmissionPolicy 'p' with binding 'p' denied request: ";
+    Some(rejected.message.strip_prefix(prefix).unwrap_or(&rejected.message).to_owned())
 }
 
 /// Messages and codes as recorded from Kubernetes 1.37.
@@ -34,7 +39,7 @@ async fn rejection(spec: Value) -> Option<String> {
 async fn denial_has_reason_and_message() {
     let validate = async |validation: Value| {
         let spec = json!({"validations": [{"expression": "true"}, validation]});
-        validate_with(vec![], spec, json!({}), map("a", json!({}))).await.0.unwrap_err()
+        validate_with(vec![], spec, json!({}), config_map("a", json!({}))).await.0.unwrap_err()
     };
     let rejected =
         validate(json!({"expression": "size(object.data) > 3", "message": "more data please", "reason": "Forbidden"}))
@@ -54,7 +59,7 @@ async fn denial_has_reason_and_message() {
 /// Upstream's cases of `TestValidate`.
 #[tokio::test]
 async fn message_falls_back_in_order() {
-    for (message_expression, message, reported) in [
+    for (message_expression, message, expected) in [
         ("'  n is ' + object.data.n", "not this", "n is 1"),
         ("''", "this", "this"),
         ("'a\\nb'", "this", "this"),
@@ -62,31 +67,31 @@ async fn message_falls_back_in_order() {
         ("object.data.nope", "", "failed expression: false"),
     ] {
         let validation = json!({"expression": " false ", "messageExpression": message_expression, "message": message});
-        assert_eq!(rejection(json!({"validations": [validation]})).await.unwrap(), reported, "{message_expression}");
+        assert_eq!(rejection(json!({"validations": [validation]})).await.unwrap(), expected, "{message_expression}");
     }
 }
 
 #[tokio::test]
 async fn errors_deny_unless_failure_policy_is_ignore() {
     let reason = |expression: &str| format!("expression '{expression}' resulted in error: no such key: nope");
-    let (wrong, text) = ("object.nope == 1", "string(object.nope)");
-    let condition = json!([{"name": "c", "expression": wrong}]);
+    let (failing, text) = ("object.nope == 1", "string(object.nope)");
+    let condition = json!([{"name": "c", "expression": failing}]);
     let annotation = json!([{"key": "k", "valueExpression": text}]);
-    for (mut spec, reported) in [
-        (json!({"validations": [{"expression": wrong}]}), reason(wrong)),
-        (json!({"validations": [{"expression": "true"}], "matchConditions": condition}), reason(wrong)),
+    for (mut spec, expected) in [
+        (json!({"validations": [{"expression": failing}]}), reason(failing)),
+        (json!({"validations": [{"expression": "true"}], "matchConditions": condition}), reason(failing)),
         (json!({"validations": [{"expression": "true"}], "auditAnnotations": annotation}), reason(text)),
     ] {
-        assert_eq!(rejection(spec.clone()).await, Some(reported), "{spec}");
+        assert_eq!(rejection(spec.clone()).await, Some(expected), "{spec}");
         spec["failurePolicy"] = json!("Ignore");
         assert_eq!(rejection(spec.clone()).await, None, "{spec}");
     }
     // A validation that evaluates to false still denies.
-    let spec = json!({"validations": [{"expression": wrong}, {"expression": "1 > 2"}], "failurePolicy": "Ignore"});
+    let spec = json!({"validations": [{"expression": failing}, {"expression": "1 > 2"}], "failurePolicy": "Ignore"});
     assert_eq!(rejection(spec).await.unwrap(), "failed expression: 1 > 2");
     let spec =
         json!({"validations": [{"expression": "false"}], "matchConditions": [{"name": "c", "expression": "false"}]});
-    assert_eq!(rejection(spec).await, None, "it is not meant");
+    assert_eq!(rejection(spec).await, None, "the match condition is false");
 }
 
 #[tokio::test]
@@ -98,12 +103,12 @@ async fn binding_actions_handle_failed_validations() {
             {"key": "none", "valueExpression": "null"},
         ],
     });
-    let bound = json!({"validationActions": ["Warn", "Audit"]});
-    let (result, context) = validate_with(vec![], spec, bound, map("x", json!({}))).await;
+    let binding_spec = json!({"validationActions": ["Warn", "Audit"]});
+    let (result, context) = validate_with(vec![], spec, binding_spec, config_map("x", json!({}))).await;
     assert_eq!(result, Ok(()));
     assert_eq!(context.warnings(), ["Validation failed for ValidatingAdmissionPolicy 'p' with binding 'p': <no>"]);
-    let reported = r#"[{"message":"\u003cno\u003e","policy":"p","binding":"p","expressionIndex":1,"validationActions":["Warn","Audit"]}]"#;
-    let annotations = [("p/name", "x"), ("validation.policy.admission.k8s.io/validation_failure", reported)];
+    let failures = r#"[{"message":"\u003cno\u003e","policy":"p","binding":"p","expressionIndex":1,"validationActions":["Warn","Audit"]}]"#;
+    let annotations = [("p/name", "x"), ("validation.policy.admission.k8s.io/validation_failure", failures)];
     let annotations = annotations.map(|(key, value)| (key.to_owned(), value.to_owned()));
     assert_eq!(context.annotations(), annotations);
 }
@@ -112,7 +117,7 @@ async fn binding_actions_handle_failed_validations() {
 #[tokio::test]
 async fn parameters_come_by_name_or_selector() {
     let limits = |name: &str, max: &str| {
-        let mut limits = map(name, json!({"most": max}));
+        let mut limits = config_map(name, json!({"most": max}));
         limits["metadata"]["labels"] = json!({"limits": "yes"});
         limits
     };
@@ -126,22 +131,25 @@ async fn parameters_come_by_name_or_selector() {
         let result = validate_with(objects, spec, json!({"paramRef": reference}), object).await.0;
         result.err().map(|rejected| rejected.message.rsplit(": ").next().unwrap_or_default().to_owned())
     };
-    let all = || json!({"selector": {"matchLabels": {"limits": "yes"}}, "parameterNotFoundAction": "Deny"});
-    let of = |n: &str| map("x", json!({"n": n}));
+    let by_selector = || json!({"selector": {"matchLabels": {"limits": "yes"}}, "parameterNotFoundAction": "Deny"});
+    let with_count = |n: &str| config_map("x", json!({"n": n}));
     assert_eq!(
-        validate(json!({"name": "one", "parameterNotFoundAction": "Deny"}), of("2")).await.unwrap(),
+        validate(json!({"name": "one", "parameterNotFoundAction": "Deny"}), with_count("2")).await.unwrap(),
         "at most 1"
     );
-    assert_eq!(validate(json!({"name": "two", "parameterNotFoundAction": "Deny"}), of("2")).await, None);
-    assert_eq!(validate(all(), of("1")).await, None);
-    assert_eq!(validate(all(), of("2")).await.unwrap(), "at most 1");
-    assert_eq!(validate(json!(null), of("9")).await, None, "without a paramRef there are no params");
-    let none = "no params found for policy binding with `Deny` parameterNotFoundAction";
-    assert_eq!(validate(json!({"name": "none", "parameterNotFoundAction": "Deny"}), of("1")).await.unwrap(), none);
-    assert_eq!(validate(json!({"name": "none", "parameterNotFoundAction": "Allow"}), of("1")).await, None);
+    assert_eq!(validate(json!({"name": "two", "parameterNotFoundAction": "Deny"}), with_count("2")).await, None);
+    assert_eq!(validate(by_selector(), with_count("1")).await, None);
+    assert_eq!(validate(by_selector(), with_count("2")).await.unwrap(), "at most 1");
+    assert_eq!(validate(json!(null), with_count("9")).await, None, "without a paramRef there are no params");
+    let not_found_error = "no params found for policy binding with `Deny` parameterNotFoundAction";
+    assert_eq!(
+        validate(json!({"name": "none", "parameterNotFoundAction": "Deny"}), with_count("1")).await.unwrap(),
+        not_found_error
+    );
+    assert_eq!(validate(json!({"name": "none", "parameterNotFoundAction": "Allow"}), with_count("1")).await, None);
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n"}});
-    let nowhere = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
-    assert_eq!(validate(all(), node).await.unwrap(), nowhere);
+    let cluster_scoped_error = "cannot use namespaced paramRef in policy binding that matches cluster-scoped resources";
+    assert_eq!(validate(by_selector(), node).await.unwrap(), cluster_scoped_error);
 }
 
 #[tokio::test]

@@ -13,13 +13,13 @@ use trireme_service::Backoff;
 /// After this the Pod gets an event, and the volume manager starts another wait.
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// A node may only get its VolumeAttachments, and not watch them.
-const FIRST_POLL: Duration = Duration::from_millis(100);
-const MAX_POLL: Duration = Duration::from_secs(2);
+const INITIAL_POLL_DELAY: Duration = Duration::from_millis(100);
+const MAX_POLL_DELAY: Duration = Duration::from_secs(2);
 
 /// Waits until the volume is attached to this node. Returns the publish context that the driver's controller supplied.
 pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Result<Parameters> {
     let name = attachment_name(source, &csi.node_name);
-    let (deadline, mut backoff) = (Instant::now() + TIMEOUT, Backoff::new(FIRST_POLL, MAX_POLL));
+    let (deadline, mut backoff) = (Instant::now() + TIMEOUT, Backoff::new(INITIAL_POLL_DELAY, MAX_POLL_DELAY));
     loop {
         if let Some(context) = untraced(check(csi, source, &name)).await? {
             return Ok(context);
@@ -27,7 +27,7 @@ pub(super) async fn wait(csi: &Csi, source: &CSIPersistentVolumeSource) -> Resul
         if Instant::now() >= deadline {
             return Err(Error::Pod(format!("timed out waiting for the VolumeAttachment {name} to be attached")));
         }
-        tokio::time::sleep(backoff.wait()).await;
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -1,4 +1,4 @@
-//! When a node expands a volume, and what it reports in the claim's status. No I/O.
+//! Decides when a node expands a volume, and computes the claim's status. No I/O.
 //!
 //! The driver's resizer grows the PersistentVolume first, and then marks the claim `NodeResizePending`.
 
@@ -13,12 +13,12 @@ use tonic::Code;
 use trireme_client::storage::annotation;
 
 const STORAGE: &str = "storage";
-const PENDING: &str = "FileSystemResizePending";
-const ERROR: &str = "NodeResizeError";
+const PENDING_CONDITION: &str = "FileSystemResizePending";
+const ERROR_CONDITION: &str = "NodeResizeError";
 const NOT_REQUIRED: &str = "volume.kubernetes.io/node-expansion-not-required";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum ExpansionReason {
     /// The claim waits for a node.
     Requested,
     /// Another node has completed the claim, but each node that has the volume mounted must expand it.
@@ -40,51 +40,56 @@ fn bytes(resources: Option<&BTreeMap<String, Quantity>>) -> i64 {
     parsed().map_or(0, |quantity| quantity.value())
 }
 
-/// Whether [`need`] can be `Some` for any size.
+/// Whether [`expansion_reason`] can be `Some` for any size.
 pub(super) fn may_be_due(bound: &BoundVolume) -> bool {
-    need(bound, 0).is_some()
+    expansion_reason(bound, 0).is_some()
 }
 
-/// `known_size` is the size at this node's last mount or expansion.
-pub(super) fn need(bound: &BoundVolume, known_size: i64) -> Option<Need> {
+/// Why the volume must be expanded, if it must. `known_size` is the size at this node's last mount or expansion.
+pub(super) fn expansion_reason(bound: &BoundVolume, known_size: i64) -> Option<ExpansionReason> {
     let status = bound.claim.status.as_ref()?;
     let state = status.allocated_resource_statuses.as_ref().and_then(|states| states.get(STORAGE));
     let is_requested = match state {
         Some(state) => state == "NodeResizePending" || state == "NodeResizeInProgress",
         // Older resizers set only the condition.
-        None => status.conditions.iter().flatten().any(|condition| condition.type_ == PENDING),
+        None => status.conditions.iter().flatten().any(|condition| condition.type_ == PENDING_CONDITION),
     };
     if is_requested {
-        return Some(Need::Requested);
+        return Some(ExpansionReason::Requested);
     }
     let is_shared = bound.spec.access_modes.iter().flatten().any(|mode| mode == "ReadWriteMany");
     let is_behind = known_size < size(bound) && size(bound) <= reported_size(bound);
-    (is_shared && is_behind && annotation(&bound.claim.metadata, NOT_REQUIRED).is_none()).then_some(Need::OnThisNode)
+    (is_shared && is_behind && annotation(&bound.claim.metadata, NOT_REQUIRED).is_none())
+        .then_some(ExpansionReason::OnThisNode)
 }
 
-pub(super) fn started(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
+pub(super) fn mark_started(claim: PersistentVolumeClaim) -> PersistentVolumeClaim {
     with_state(claim, "NodeResizeInProgress")
 }
 
-pub(super) fn finished(mut claim: PersistentVolumeClaim, bound: &BoundVolume) -> PersistentVolumeClaim {
+pub(super) fn mark_finished(mut claim: PersistentVolumeClaim, bound: &BoundVolume) -> PersistentVolumeClaim {
     let status = claim.status.get_or_insert_default();
     let size = bound.spec.capacity.as_ref().and_then(|capacity| capacity.get(STORAGE));
     status.capacity.get_or_insert_default().extend(size.map(|size| (STORAGE.to_owned(), size.clone())));
     status.allocated_resource_statuses.get_or_insert_default().remove(STORAGE);
-    let obsolete = [PENDING, ERROR, "Resizing", "ControllerResizeError"];
+    let obsolete = [PENDING_CONDITION, ERROR_CONDITION, "Resizing", "ControllerResizeError"];
     status.conditions.get_or_insert_default().retain(|condition| !obsolete.contains(&condition.type_.as_str()));
     claim
 }
 
 /// An expansion that can never succeed is not tried again.
-pub(super) fn failed(mut claim: PersistentVolumeClaim, error: &CallError, now: Timestamp) -> PersistentVolumeClaim {
+pub(super) fn mark_failed(
+    mut claim: PersistentVolumeClaim,
+    error: &CallError,
+    now: Timestamp,
+) -> PersistentVolumeClaim {
     let conditions = claim.status.get_or_insert_default().conditions.get_or_insert_default();
-    let earlier = conditions.extract_if(.., |condition| condition.type_ == ERROR).last();
+    let previous = conditions.extract_if(.., |condition| condition.type_ == ERROR_CONDITION).last();
     conditions.push(PersistentVolumeClaimCondition {
-        type_: ERROR.to_owned(),
+        type_: ERROR_CONDITION.to_owned(),
         status: "True".to_owned(),
         message: Some(format!("failed to expand pvc with {error}")),
-        last_transition_time: earlier.and_then(|condition| condition.last_transition_time).or(Some(Time(now))),
+        last_transition_time: previous.and_then(|condition| condition.last_transition_time).or(Some(Time(now))),
         ..PersistentVolumeClaimCondition::default()
     });
     match error.0.code() {
@@ -102,15 +107,15 @@ fn with_state(mut claim: PersistentVolumeClaim, state: &str) -> PersistentVolume
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volumes::Claimed;
+    use crate::volumes::ClaimRef;
     use serde_json::{Value, from_value, json};
     use tonic::Status;
 
     const OLD_SIZE: i64 = 1 << 30;
 
-    fn grown(access_mode: &str, status: Value) -> BoundVolume {
+    fn expanded_volume(access_mode: &str, status: Value) -> BoundVolume {
         BoundVolume {
-            claimed: Claimed { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
+            claimed: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
             claim: from_value(json!({"status": status})).unwrap(),
             spec: from_value(json!({"capacity": {"storage": "2Gi"}, "accessModes": [access_mode]})).unwrap(),
             read_only: false,
@@ -118,32 +123,39 @@ mod tests {
     }
 
     fn in_state(state: &str) -> Value {
-        let conditions = json!([{"type": PENDING, "status": "True"}]);
+        let conditions = json!([{"type": PENDING_CONDITION, "status": "True"}]);
         json!({"capacity": {"storage": "1Gi"}, "allocatedResourceStatuses": {"storage": state}, "conditions": conditions})
     }
 
     #[test]
     fn a_node_expands_only_after_the_controller_and_once() {
-        let need_of = |access_mode, status, size| need(&grown(access_mode, status), size);
-        assert_eq!(need_of("ReadWriteOnce", in_state("ControllerResizeInProgress"), OLD_SIZE), None);
-        assert_eq!(need_of("ReadWriteOnce", in_state("NodeResizePending"), OLD_SIZE), Some(Need::Requested));
-        assert_eq!(need_of("ReadWriteOnce", in_state("NodeResizeInProgress"), OLD_SIZE), Some(Need::Requested));
+        let reason_for = |access_mode, status, size| expansion_reason(&expanded_volume(access_mode, status), size);
+        assert_eq!(reason_for("ReadWriteOnce", in_state("ControllerResizeInProgress"), OLD_SIZE), None);
+        assert_eq!(
+            reason_for("ReadWriteOnce", in_state("NodeResizePending"), OLD_SIZE),
+            Some(ExpansionReason::Requested)
+        );
+        assert_eq!(
+            reason_for("ReadWriteOnce", in_state("NodeResizeInProgress"), OLD_SIZE),
+            Some(ExpansionReason::Requested)
+        );
 
-        let bound = grown("ReadWriteOnce", in_state("NodeResizePending"));
-        let done = json!(finished(started(bound.claim.clone()), &bound).status);
+        let bound = expanded_volume("ReadWriteOnce", in_state("NodeResizePending"));
+        let done = json!(mark_finished(mark_started(bound.claim.clone()), &bound).status);
         assert_eq!(done, json!({"capacity": {"storage": "2Gi"}, "allocatedResourceStatuses": {}, "conditions": []}));
-        assert_eq!(need_of("ReadWriteOnce", done.clone(), OLD_SIZE), None);
-        assert_eq!(need_of("ReadWriteMany", done.clone(), OLD_SIZE), Some(Need::OnThisNode));
-        assert_eq!(need_of("ReadWriteMany", done, 2 * OLD_SIZE), None);
+        assert_eq!(reason_for("ReadWriteOnce", done.clone(), OLD_SIZE), None);
+        assert_eq!(reason_for("ReadWriteMany", done.clone(), OLD_SIZE), Some(ExpansionReason::OnThisNode));
+        assert_eq!(reason_for("ReadWriteMany", done, 2 * OLD_SIZE), None);
     }
 
     #[test]
-    fn only_an_infeasible_expansion_is_given_up() {
-        for (status, expected) in [(Status::out_of_range("no"), None), (Status::internal("no"), Some(Need::Requested))]
+    fn only_infeasible_expansion_is_not_retried() {
+        for (status, expected) in
+            [(Status::out_of_range("no"), None), (Status::internal("no"), Some(ExpansionReason::Requested))]
         {
-            let mut bound = grown("ReadWriteOnce", in_state("NodeResizeInProgress"));
-            bound.claim = failed(bound.claim, &CallError(status), Timestamp::UNIX_EPOCH);
-            assert_eq!(need(&bound, OLD_SIZE), expected);
+            let mut bound = expanded_volume("ReadWriteOnce", in_state("NodeResizeInProgress"));
+            bound.claim = mark_failed(bound.claim, &CallError(status), Timestamp::UNIX_EPOCH);
+            assert_eq!(expansion_reason(&bound, OLD_SIZE), expected);
             assert_eq!(json!(bound.claim.status)["conditions"][1]["type"], "NodeResizeError");
         }
     }

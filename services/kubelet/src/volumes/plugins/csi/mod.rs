@@ -37,13 +37,13 @@ impl Plugin for CsiPlugin {
     }
 
     async fn prepare(&self, source: Source<'_>, request: &mut Request<'_>) -> Result<Option<Box<dyn Mounter>>> {
-        let Some(mut spec) = Spec::of(request.pod, source) else { return Ok(None) };
+        let Some(mut spec) = Spec::new(request.pod, source) else { return Ok(None) };
         let csi = &self.0;
         let driver = csi.driver(&spec.source.driver)?;
-        let object = csi.client.api::<CSIDriver>().get_opt(&spec.source.driver).await?;
-        spec.configure(request.pod, object.as_ref())?;
+        let csi_driver = csi.client.api::<CSIDriver>().get_opt(&spec.source.driver).await?;
+        spec.configure(request.pod, csi_driver.as_ref())?;
 
-        let publish_context = if spec.persistent.is_some() && requires_attachment(object.as_ref()) {
+        let publish_context = if spec.persistent.is_some() && requires_attachment(csi_driver.as_ref()) {
             Some(attachment::wait(csi, &spec.source).await?)
         } else {
             None
@@ -53,7 +53,7 @@ impl Plugin for CsiPlugin {
             publish: read_secret(spec.source.node_publish_secret_ref.as_ref(), request).await?,
             expand: Parameters::new(),
         };
-        // The Secret for expansion need not exist before the first one.
+        // The expansion Secret need not exist until the volume is first expanded.
         if spec.persistent.as_ref().is_some_and(expansion::may_be_due) {
             secrets.expand = read_secret(spec.source.node_expand_secret_ref.as_ref(), request).await?;
         }
@@ -95,10 +95,12 @@ async fn read_secret(reference: Option<&SecretReference>, request: &Request<'_>)
 }
 
 /// The Pod's tokens as a JSON object by audience, if the driver requests any.
-async fn tokens(wanted: &[TokenRequest], request: &mut Request<'_>) -> Result<Option<String>> {
-    let Some(credentials) = request.credentials.as_deref_mut().filter(|_| !wanted.is_empty()) else { return Ok(None) };
+async fn tokens(token_requests: &[TokenRequest], request: &mut Request<'_>) -> Result<Option<String>> {
+    let Some(credentials) = request.credentials.as_deref_mut().filter(|_| !token_requests.is_empty()) else {
+        return Ok(None);
+    };
     let mut tokens = json!({});
-    for TokenRequest { audience, expiration_seconds } in wanted {
+    for TokenRequest { audience, expiration_seconds } in token_requests {
         let projection = ServiceAccountTokenProjection {
             audience: Some(audience.clone()),
             expiration_seconds: *expiration_seconds,

@@ -1,6 +1,6 @@
 //! The calls to a driver that set a volume up and release it. They run on the volume manager's blocking threads.
 
-use super::expansion::{self, Need};
+use super::expansion::{self, ExpansionReason};
 use super::record::{Record, target_path};
 use super::spec::{Features, Parameters, Spec};
 use crate::csi::{CallError, Capability, Csi, Driver};
@@ -49,7 +49,7 @@ impl Mount {
         let id = self.spec.id();
         let staged = self.csi.staging.lock(&id)?;
         let is_staged = self.spec.persistent.is_some() && self.driver.supports(Capability::StageUnstageVolume);
-        let staging_path = if is_staged { text(&staged.staging_path()) } else { String::new() };
+        let staging_path = if is_staged { path_to_string(&staged.staging_path()) } else { String::new() };
 
         let stored = Record::read(dir)?;
         let mut record = stored.clone().unwrap_or_else(|| self.new_record());
@@ -58,7 +58,7 @@ impl Mount {
                 record.write(dir)?;
             }
             if self.spec.persistent.is_some() {
-                staged.add_user(&record.user(dir), self.publish_context.is_some())?;
+                staged.add_user(&record.user_id(dir), self.publish_context.is_some())?;
                 self.prevent_detach().await?;
             }
             if is_staged {
@@ -69,7 +69,7 @@ impl Mount {
             self.publish(dir, &staging_path).await?;
         }
         if !record.is_published && self.spec.manages_ownership(self.features()) {
-            FsGroup::of(&self.pod)?.map_or(Ok(()), |group| group.apply(&target_path(dir)))?;
+            FsGroup::from_pod(&self.pod)?.map_or(Ok(()), |group| group.apply(&target_path(dir)))?;
         }
         record.is_published = true;
         if let Some(bound) = &self.spec.persistent {
@@ -101,8 +101,8 @@ impl Mount {
         }
     }
 
-    /// The controller withdraws a volume from `volumesAttached` only while it is not in `volumesInUse`. A Node that lists
-    /// it in both therefore keeps it attached.
+    /// The controller withdraws a volume from `volumesAttached` only while it is not in `volumesInUse`. A Node that
+    /// lists it in both therefore keeps it attached.
     async fn prevent_detach(&self) -> Result<()> {
         if self.publish_context.is_none() {
             return Ok(());
@@ -131,7 +131,7 @@ impl Mount {
             volume_id: self.spec.source.volume_handle.clone(),
             publish_context: self.publish_context.clone().unwrap_or_default(),
             staging_target_path: staging_path.to_owned(),
-            target_path: text(&target_path(dir)),
+            target_path: path_to_string(&target_path(dir)),
             volume_capability: Some(self.spec.capability(self.features())),
             readonly: self.spec.is_read_only(),
             secrets: self.secrets.publish.clone(),
@@ -142,19 +142,23 @@ impl Mount {
 
     /// Expands the volume if that is due, and returns its size. After a failure the Pod keeps the volume as it is.
     async fn resize(&self, bound: &BoundVolume, size: i64, dir: &Path, staging_path: &str) -> i64 {
-        let Some(need) = expansion::need(bound, size).filter(|_| !self.spec.is_read_only()) else { return size };
+        let Some(need) = expansion::expansion_reason(bound, size).filter(|_| !self.spec.is_read_only()) else {
+            return size;
+        };
         let request = pb::NodeExpandVolumeRequest {
             volume_id: self.spec.source.volume_handle.clone(),
-            volume_path: text(&target_path(dir)),
+            volume_path: path_to_string(&target_path(dir)),
             capacity_range: Some(pb::CapacityRange { required_bytes: expansion::size(bound) }),
             staging_target_path: staging_path.to_owned(),
             volume_capability: Some(self.spec.capability(self.features())),
             secrets: self.secrets.expand.clone(),
         };
         let outcome = match need {
-            Need::Requested => self.expand_and_report(bound, request).await,
-            Need::OnThisNode if !self.driver.supports(Capability::ExpandVolume) => return expansion::size(bound),
-            Need::OnThisNode => self.driver.expand(request).await.map_err(Error::from),
+            ExpansionReason::Requested => self.expand_and_report(bound, request).await,
+            ExpansionReason::OnThisNode if !self.driver.supports(Capability::ExpandVolume) => {
+                return expansion::size(bound);
+            }
+            ExpansionReason::OnThisNode => self.driver.expand(request).await.map_err(Error::from),
         };
         let (volume, node) = (&bound.claimed.volume, &self.csi.node_name);
         if let Err(error) = outcome {
@@ -169,11 +173,11 @@ impl Mount {
 
     async fn expand_and_report(&self, bound: &BoundVolume, request: pb::NodeExpandVolumeRequest) -> Result<()> {
         let claims = self.csi.client.namespaced::<PersistentVolumeClaim>(&bound.claimed.namespace);
-        let claim = claims.update_status(&PostParams::default(), &expansion::started(bound.claim.clone())).await?;
+        let claim = claims.update_status(&PostParams::default(), &expansion::mark_started(bound.claim.clone())).await?;
         let outcome = self.driver.expand(request).await;
         let claim = match &outcome {
-            Ok(()) => expansion::finished(claim, bound),
-            Err(error) => expansion::failed(claim, error, Timestamp::now()),
+            Ok(()) => expansion::mark_finished(claim, bound),
+            Err(error) => expansion::mark_failed(claim, error, Timestamp::now()),
         };
         claims.update_status(&PostParams::default(), &claim).await?;
         Ok(outcome?)
@@ -187,11 +191,11 @@ pub(super) fn tear_down(csi: &Csi, dir: &Path) -> Result<()> {
         let driver = csi.driver(&record.id.driver)?;
         let staged = csi.staging.lock(&record.id)?;
         let volume_id = record.id.handle.clone();
-        let target_path = text(&target_path(dir));
+        let target_path = path_to_string(&target_path(dir));
         driver.unpublish(pb::NodeUnpublishVolumeRequest { volume_id: volume_id.clone(), target_path }).await?;
-        if record.claimed.is_some() && staged.remove_user(&record.user(dir))? {
+        if record.claimed.is_some() && staged.remove_user(&record.user_id(dir))? {
             if driver.supports(Capability::StageUnstageVolume) {
-                let staging_target_path = text(&staged.staging_path());
+                let staging_target_path = path_to_string(&staged.staging_path());
                 driver.unstage(pb::NodeUnstageVolumeRequest { volume_id, staging_target_path }).await?;
             }
             staged.remove()?;
@@ -203,6 +207,6 @@ pub(super) fn tear_down(csi: &Csi, dir: &Path) -> Result<()> {
     })
 }
 
-fn text(path: &Path) -> String {
+fn path_to_string(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }

@@ -1,4 +1,4 @@
-//! From a Pod's volume and its CSIDriver to the arguments of the driver's calls. No I/O.
+//! Builds the arguments of the driver's calls from a Pod's volume and its CSIDriver. No I/O.
 
 use crate::csi::VolumeId;
 use crate::error::{Error, Result};
@@ -36,10 +36,10 @@ pub(super) struct Features {
 
 impl Spec {
     /// `None` for a source that is not a CSI volume.
-    pub(super) fn of(pod: &Pod, source: Source<'_>) -> Option<Self> {
+    pub(super) fn new(pod: &Pod, source: Source<'_>) -> Option<Self> {
         let (source, persistent) = match source {
             Source::Persistent(bound) => (bound.spec.csi.clone()?, Some(bound.clone())),
-            Source::Inline(volume) => (inline(pod, &volume.name, volume.csi.clone()?), None),
+            Source::Inline(volume) => (inline_to_persistent(pod, &volume.name, volume.csi.clone()?), None),
         };
         Some(Self { source, persistent, policy: CSIDriverSpec::default(), fs_group: None })
     }
@@ -123,7 +123,8 @@ impl Spec {
         self.source.volume_attributes.clone().into_iter().flatten().collect()
     }
 
-    /// The attributes, and the Pod's identity if the driver wants it. That overrides attributes, which a user controls.
+    /// The attributes, plus the Pod's identity if `podInfoOnMount` is set. The identity overrides user-controlled
+    /// attributes.
     pub(super) fn publish_attributes(&self, pod: &Pod) -> Parameters {
         let mut attributes = self.attributes();
         if self.policy.pod_info_on_mount == Some(true) {
@@ -140,7 +141,7 @@ impl Spec {
     }
 }
 
-fn inline(pod: &Pod, volume: &str, source: CSIVolumeSource) -> CSIPersistentVolumeSource {
+fn inline_to_persistent(pod: &Pod, volume: &str, source: CSIVolumeSource) -> CSIPersistentVolumeSource {
     let secret =
         source.node_publish_secret_ref.map(|secret| SecretReference { name: Some(secret.name), namespace: None });
     CSIPersistentVolumeSource {
@@ -157,7 +158,7 @@ fn inline(pod: &Pod, volume: &str, source: CSIVolumeSource) -> CSIPersistentVolu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volumes::Claimed;
+    use crate::volumes::ClaimRef;
     use serde_json::{Value, from_value, json};
 
     fn pod() -> Pod {
@@ -172,19 +173,19 @@ mod tests {
     fn persistent(access_mode: &str, fs_type: &str, policy: Value) -> Spec {
         let csi = json!({"driver": "d", "volumeHandle": "h", "fsType": fs_type});
         let bound = BoundVolume {
-            claimed: Claimed { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
+            claimed: ClaimRef { namespace: "n".into(), claim: "c".into(), volume: "pv".into(), gid: None },
             claim: Default::default(),
             spec: from_value(json!({"csi": csi, "accessModes": [access_mode], "mountOptions": ["noatime"]})).unwrap(),
             read_only: false,
         };
-        let mut spec = Spec::of(&pod(), Source::Persistent(&bound)).unwrap();
+        let mut spec = Spec::new(&pod(), Source::Persistent(&bound)).unwrap();
         spec.configure(&pod(), Some(&driver(policy))).unwrap();
         spec
     }
 
     #[test]
-    fn access_modes_depend_on_what_the_driver_can_tell_apart() {
-        for (access_mode, plain, distinguishing) in [
+    fn access_mode_depends_on_driver_capabilities() {
+        for (access_mode, basic, with_multi_writer) in [
             ("ReadWriteOnce", Mode::SingleNodeWriter, Mode::SingleNodeMultiWriter),
             ("ReadWriteOncePod", Mode::SingleNodeWriter, Mode::SingleNodeSingleWriter),
             ("ReadOnlyMany", Mode::MultiNodeReaderOnly, Mode::MultiNodeReaderOnly),
@@ -194,12 +195,12 @@ mod tests {
                 let features = Features { single_node_multi_writer, ..Features::default() };
                 persistent(access_mode, "", json!({})).capability(features).access_mode.unwrap().mode()
             };
-            assert_eq!((mode(false), mode(true)), (plain, distinguishing), "{access_mode}");
+            assert_eq!((mode(false), mode(true)), (basic, with_multi_writer), "{access_mode}");
         }
     }
 
     #[test]
-    fn the_group_is_applied_by_the_kubelet_or_the_driver_or_not_at_all() {
+    fn fs_group_follows_driver_policy() {
         for (access_mode, fs_type, policy, expected) in [
             ("ReadWriteOnce", "ext4", "ReadWriteOnceWithFSType", true),
             ("ReadWriteOnce", "", "ReadWriteOnceWithFSType", false),
@@ -219,10 +220,10 @@ mod tests {
     }
 
     #[test]
-    fn an_inline_volume_needs_the_drivers_consent_and_cannot_forge_the_pods_identity() {
+    fn inline_volume_requires_ephemeral_mode_and_cannot_forge_pod_info() {
         let attributes = json!({"csi.storage.k8s.io/pod.namespace": "kube-system"});
         let volume = from_value(json!({"name": "v", "csi": {"driver": "d", "volumeAttributes": attributes}})).unwrap();
-        let mut spec = Spec::of(&pod(), Source::Inline(&volume)).unwrap();
+        let mut spec = Spec::new(&pod(), Source::Inline(&volume)).unwrap();
         let error = spec.configure(&pod(), None).unwrap_err().to_string();
         assert_eq!(error, r#"volume mode "Ephemeral" not supported by driver d (no CSIDriver object)"#);
         spec.configure(&pod(), Some(&driver(json!({"volumeLifecycleModes": ["Persistent"]})))).unwrap_err();

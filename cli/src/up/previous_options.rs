@@ -1,0 +1,84 @@
+//! Detects options of the previous `up` that this one omits. They return to their defaults, which is easy to overlook.
+
+use std::{collections::BTreeSet, fs, io};
+
+use anyhow::{Context as _, bail};
+
+use super::options::Options;
+use crate::state::{self, State};
+
+/// One option on each line. Values are left out, since they may be secret.
+const OPTIONS_FILE: &str = "options";
+/// The recorder would delete history at once under a lower default.
+const RETENTION_OPTIONS: [&str; 2] = ["--set recorder.retention", "--set recorder.retention-size"];
+
+/// Returns a warning if options were omitted, and fails if that would lose data.
+pub(super) fn check(state: &State, options: &Options) -> anyhow::Result<Option<String>> {
+    if !options.only.is_empty() {
+        return Ok(None);
+    }
+    let (previous, specified) = (read(state)?, specified_options(options));
+    let omitted: Vec<&str> = previous.difference(&specified).map(String::as_str).collect();
+    if let Some(option) = omitted.iter().find(|option| RETENTION_OPTIONS.contains(option) && !options.no_recorder) {
+        bail!("the previous `up` had `{option}=…`; specify it again, since the default may delete recorded history");
+    }
+    let warning =
+        || format!("warning: these options of the previous `up` return to their defaults: {}", omitted.join(", "));
+    Ok((!omitted.is_empty()).then(warning))
+}
+
+/// Records the options of a run that starts the whole cluster.
+pub(super) fn save(state: &State, options: &Options) -> anyhow::Result<()> {
+    if !options.only.is_empty() {
+        return Ok(());
+    }
+    let mut specified = specified_options(options);
+    if options.no_recorder {
+        specified.extend(read(state)?.into_iter().filter(|option| RETENTION_OPTIONS.contains(&option.as_str())));
+    }
+    state::write_atomically(&state.root().join(OPTIONS_FILE), Vec::from_iter(specified).join("\n").as_bytes())
+}
+
+fn read(state: &State) -> anyhow::Result<BTreeSet<String>> {
+    let file = state.root().join(OPTIONS_FILE);
+    match fs::read_to_string(&file) {
+        Ok(text) => Ok(text.lines().map(str::to_owned).collect()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(BTreeSet::new()),
+        Err(error) => Err(error).with_context(|| file.display().to_string()),
+    }
+}
+
+fn specified_options(options: &Options) -> BTreeSet<String> {
+    let flags = [
+        ("--controllers", options.controllers > 1),
+        ("--otlp", options.otlp.is_some()),
+        ("--proxy-mode", options.proxy_mode != trireme_proxy::Mode::default()),
+        ("--no-default-storage-class", options.no_default_storage_class),
+        ("--no-metrics-server", options.no_metrics_server),
+        ("--no-recorder", options.no_recorder),
+    ];
+    let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned());
+    flags.chain(options.set.iter().map(|setting| format!("--set {}.{}", setting.service, setting.flag))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::up::options::options;
+
+    #[test]
+    fn omitted_options_warn_and_omitted_retention_fails() {
+        let directory = tempfile::tempdir().unwrap();
+        let state = State::open(directory.path()).unwrap();
+        let up = |args: &[&str]| {
+            let warning = check(&state, &options(args))?;
+            save(&state, &options(args)).map(|()| warning.unwrap_or_default())
+        };
+        assert_eq!(up(&["--controllers=2", "--set=recorder.retention=720h"]).unwrap(), "");
+        assert_eq!(up(&["--only=store"]).unwrap(), "");
+        assert!(up(&[]).unwrap_err().to_string().contains("recorder.retention"));
+        assert!(up(&["--set=recorder.retention=168h"]).unwrap().ends_with("defaults: --controllers"));
+        up(&["--no-recorder"]).unwrap();
+        up(&[]).unwrap_err();
+    }
+}

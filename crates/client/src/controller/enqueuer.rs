@@ -1,0 +1,166 @@
+//! Finds the keys to reconcile and sends them to the dispatcher: those of each change, and all keys when a shard has
+//! been acquired, after missed events, and periodically.
+//!
+//! These are tasks and not part of the actor, because a controller's key functions may be slow. A panic in one would
+//! recur after any restart, so it is passed to the caller of `Controller::run`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actix::{Handler, Message};
+use futures::stream::{BoxStream, FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use trireme_service::actor::{ActorError, Address};
+
+use super::dispatcher::{BeginTerms, Dispatcher, Enqueue, EnqueueAcquired, SetHoldings};
+use super::source::{Batch, Sources};
+use super::terms::{KeyFilter, Term};
+use crate::key::ObjectKey;
+use crate::leases::{Grant, Holdings};
+use crate::queue::{Work, WorkQueue};
+use crate::trigger::Triggers;
+
+pub(super) struct Enqueuer {
+    pub(super) sources: Arc<Sources>,
+    pub(super) dispatcher: Address<Dispatcher>,
+    /// Keys that other code adds.
+    pub(super) external: WorkQueue<ObjectKey>,
+    /// Keys that are queued whenever work begins.
+    pub(super) initial_keys: Vec<ObjectKey>,
+    pub(super) resync: Option<Duration>,
+}
+
+impl Enqueuer {
+    /// Runs until dropped.
+    pub(super) async fn run(self) {
+        let this = Arc::new(self);
+        let mut tasks = this.spawn_tasks();
+        let mut changes = this.sources.scope.changes();
+        let mut holdings = this.sources.scope.holdings();
+        loop {
+            let missing = this.send(SetHoldings(holdings.clone())).await;
+            let count = missing.len().max(1);
+            let syncing: FuturesUnordered<_> = missing.into_iter().map(|grant| this.sources.synced(grant)).collect();
+            let mut syncing = syncing.ready_chunks(count);
+            tokio::select! {
+                Some(changed) = changes.next() => holdings = changed,
+                Some(synced) = syncing.next() => {
+                    drop(syncing);
+                    this.begin(synced, &holdings, &mut tasks).await;
+                }
+                Some(result) = tasks.join_next() => if let Some(panic) = result.err().and_then(|e| e.try_into_panic().ok()) {
+                    std::panic::resume_unwind(panic);
+                },
+            }
+        }
+    }
+
+    fn spawn_tasks(self: &Arc<Self>) -> JoinSet<()> {
+        let (mut tasks, missed) = (JoinSet::new(), Arc::new(Notify::new()));
+        for source in &self.sources.all {
+            tasks.spawn(self.clone().forward_changes(source.subscribe(&missed)));
+        }
+        tasks.spawn(self.clone().forward_external());
+        tasks.spawn(self.clone().catch_up(missed));
+        if let Some(period) = self.resync {
+            tasks.spawn(self.clone().resync_every(period));
+        }
+        tasks
+    }
+
+    /// Starts work under these leases, and queues all their keys.
+    async fn begin(self: &Arc<Self>, grants: Vec<Grant>, holdings: &Arc<Holdings>, tasks: &mut JoinSet<()>) {
+        let terms = self.send(BeginTerms(grants)).await;
+        for term in terms.iter().filter(|_| self.sources.sync_timeout.is_some()) {
+            for (index, source) in self.sources.all.iter().enumerate() {
+                if source.caught_up(&self.sources.scope, term.grant).now_or_never().is_none() {
+                    tasks.spawn(self.clone().follow_late_source(index, term.clone(), holdings.clone()));
+                }
+            }
+        }
+        let batch = self.all_keys(Some(&KeyFilter::new(self.sources.granularity, holdings.clone(), &terms)));
+        self.send(EnqueueAcquired(batch.work.into())).await;
+    }
+
+    /// Queues the keys of a source that had not synced when the term began, once it has.
+    async fn follow_late_source(self: Arc<Self>, index: usize, term: Term, holdings: Arc<Holdings>) {
+        let (source, scope) = (&self.sources.all[index], &self.sources.scope);
+        if term.ended.run_until_cancelled(source.caught_up(scope, term.grant)).await.is_some() {
+            let mut batch = Batch::default();
+            source.collect_keys(scope, Some(&KeyFilter::new(self.sources.granularity, holdings, &[term])), &mut batch);
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    async fn forward_changes(self: Arc<Self>, mut batches: BoxStream<'static, Batch>) {
+        while let Some(batch) = batches.next().await {
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    async fn forward_external(self: Arc<Self>) {
+        while let Some(work) = self.external.next().await {
+            self.external.done(&work.key);
+            self.enqueue(vec![work]).await;
+        }
+    }
+
+    /// Queues every key whenever events were missed.
+    async fn catch_up(self: Arc<Self>, missed: Arc<Notify>) {
+        loop {
+            missed.notified().await;
+            tracing::debug!(controller = self.sources.controller, "the controller fell behind; resyncing all keys");
+            let batch = self.all_keys(None);
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    /// Queues the key of every object periodically, without a cause.
+    async fn resync_every(self: Arc<Self>, period: Duration) {
+        loop {
+            tokio::time::sleep(period).await;
+            let mut batch = self.object_keys(None);
+            batch.work.iter_mut().for_each(|work| work.wakes = Triggers::default());
+            self.enqueue(batch.work).await;
+        }
+    }
+
+    /// The matching keys of the sources' objects, each with the cause of its object.
+    fn object_keys(&self, filter: Option<&KeyFilter>) -> Batch {
+        let mut batch = Batch::default();
+        self.sources.all.iter().for_each(|source| source.collect_keys(&self.sources.scope, filter, &mut batch));
+        batch
+    }
+
+    /// Like [`Self::object_keys`], with the keys that belong to no object.
+    fn all_keys(&self, filter: Option<&KeyFilter>) -> Batch {
+        let mut batch = self.object_keys(filter);
+        let initial_keys = self.initial_keys.iter().filter(|key| filter.is_none_or(|filter| filter.covers(key)));
+        initial_keys.for_each(|key| batch.add(key.clone(), Triggers::default()));
+        batch
+    }
+
+    async fn enqueue(&self, work: Vec<Work<ObjectKey>>) {
+        if !work.is_empty() {
+            self.send(Enqueue(work.into())).await;
+        }
+    }
+
+    /// Sends a message, and again if the dispatcher was restarted before it responded.
+    async fn send<M>(&self, message: M) -> M::Result
+    where
+        M: Message<Result: Send> + Clone + Send + 'static,
+        Dispatcher: Handler<M>,
+    {
+        loop {
+            match self.dispatcher.send(message.clone()).await {
+                Ok(response) => return response,
+                // The controller is being dropped.
+                Err(ActorError::Stopped) => return std::future::pending().await,
+                Err(_) => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! An object serialized for the store, with the offsets of its parts so that it need not be parsed again.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use serde::Serialize;
+use serde_json::Value;
+
+use super::raw_object::RawObject;
+
+/// The metadata fields that are not stored. The store itself assigns the version.
+const OMITTED_METADATA: [&str; 2] = ["resourceVersion", "selfLink"];
+
+/// Member names, and the byte ranges of their values.
+type MemberRanges<'a> = Vec<(&'a str, Range<usize>)>;
+
+/// The value that is stored for an object.
+pub(super) struct Serialized<'a> {
+    value: Vec<u8>,
+    members: MemberRanges<'a>,
+    metadata: MemberRanges<'a>,
+}
+
+// === impl Serialized ===
+
+impl<'a> Serialized<'a> {
+    pub(super) fn new(object: &'a Value) -> Self {
+        Self::with_raw_member(object, None)
+    }
+
+    /// Serializes an object, using the given text for one member.
+    pub(super) fn with_raw_member(object: &'a Value, raw_member: Option<(&str, &str)>) -> Self {
+        let (mut value, mut metadata) = (Vec::new(), MemberRanges::new());
+        let members = object.as_object().into_iter().flatten();
+        let members = write_object(&mut value, members, |out, name, member| match (member, raw_member) {
+            (_, Some((raw_name, text))) if raw_name == name => out.extend_from_slice(text.as_bytes()),
+            (Value::Object(fields), _) if name == "metadata" => {
+                let retained = fields.iter().filter(|(field, _)| !OMITTED_METADATA.contains(&field.as_str()));
+                metadata = write_object(out, retained, |out, _, field| write_json(out, field));
+            }
+            (member, _) => write_json(out, member),
+        });
+        value.push(b'\n');
+        Self { value, members, metadata }
+    }
+
+    /// The text.
+    pub(super) fn value(&self) -> &[u8] {
+        &self.value
+    }
+
+    /// Returns the text as owned bytes.
+    pub(super) fn into_value(self) -> Bytes {
+        self.value.into()
+    }
+
+    /// The members of the metadata.
+    pub(super) fn metadata(&self) -> RawObject<'_> {
+        self.raw_object(&self.metadata)
+    }
+
+    /// The members of the object.
+    pub(super) fn members(&self) -> RawObject<'_> {
+        self.raw_object(&self.members)
+    }
+
+    fn raw_object<'s>(&'s self, ranges: &'s MemberRanges<'a>) -> RawObject<'s> {
+        let text = std::str::from_utf8(&self.value).unwrap_or_default();
+        ranges.iter().map(|(name, range)| (*name, text.get(range.clone()).unwrap_or_default())).collect()
+    }
+}
+
+/// Writes an object, using `write_value` for its values.
+fn write_object<'a>(
+    out: &mut Vec<u8>,
+    members: impl Iterator<Item = (&'a String, &'a Value)>,
+    mut write_value: impl FnMut(&mut Vec<u8>, &'a str, &'a Value),
+) -> MemberRanges<'a> {
+    let mut ranges = MemberRanges::new();
+    out.push(b'{');
+    for (name, value) in members {
+        if !ranges.is_empty() {
+            out.push(b',');
+        }
+        write_json(out, name);
+        out.push(b':');
+        let start = out.len();
+        write_value(out, name, value);
+        ranges.push((name.as_str(), start..out.len()));
+    }
+    out.push(b'}');
+    ranges
+}
+
+fn write_json(out: &mut Vec<u8>, value: &impl Serialize) {
+    // Writing a JSON value to memory cannot fail.
+    let _ = serde_json::to_writer(out, value);
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn omits_the_resource_version() {
+        let metadata = json!({"name": "a\"b", "resourceVersion": "7"});
+        let object = json!({"kind": "K", "metadata": metadata, "data": {"resourceVersion": "é"}});
+        let serialized = Serialized::new(&object);
+        let text = r#"{"data":{"resourceVersion":"é"},"kind":"K","metadata":{"name":"a\"b"}}"#;
+        assert_eq!(serialized.value(), format!("{text}\n").as_bytes());
+        assert_eq!(serialized.metadata().iter().collect::<Vec<_>>(), [("name", r#""a\"b""#)]);
+        assert_eq!(serialized.members().get("data"), Some(r#"{"resourceVersion":"é"}"#));
+        assert_eq!(Serialized::new(&json!({"metadata": {}})).value(), b"{\"metadata\":{}}\n");
+    }
+}

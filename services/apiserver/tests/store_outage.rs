@@ -1,0 +1,55 @@
+//! The store becomes unavailable and recovers.
+
+use std::time::{Duration, Instant};
+
+use futures::future::try_join_all;
+use serde_json::json;
+
+use crate::harness::{Cluster, TIMEOUT};
+
+#[tokio::test]
+async fn writes_time_out_and_cached_reads_work_without_the_store() {
+    let mut cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let created = cluster.post(&maps, &json!({"metadata": {"name": "x"}})).await;
+    cluster.kill_store();
+
+    let started = Instant::now();
+    let rejected = cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "y"}})).await;
+    assert_eq!((rejected.status, rejected.reason().as_str()), (504, "Timeout"), "{}", rejected.text);
+    assert!(started.elapsed() < Duration::from_secs(3));
+    let cached = cluster.get(&format!("{maps}?resourceVersion=0")).await;
+    assert_eq!(cached.json()["items"][0]["metadata"]["name"], "x");
+    assert_eq!(cluster.get(&format!("{maps}/x?resourceVersion=0")).await.version(), created.version());
+    let linearizable = cluster.get(&format!("{maps}/x?timeout=1s")).await;
+    assert_eq!(linearizable.status, 504, "{}", linearizable.text);
+
+    cluster.start_store();
+    let started = Instant::now();
+    while cluster.post(&format!("{maps}?timeout=1s"), &json!({"metadata": {"name": "z"}})).await.status != 201 {
+        assert!(started.elapsed() < TIMEOUT, "writes still fail after the store restarted");
+    }
+    assert_eq!(cluster.get(&format!("{maps}/x")).await.status, 200);
+}
+
+/// They all increment from the same version, so they write the same bytes.
+#[tokio::test]
+async fn one_of_concurrent_equal_updates_wins() {
+    let mut cluster = Cluster::start().await;
+    let maps = cluster.namespace("a").await;
+    let mut counter = cluster.post(&maps, &json!({"metadata": {"name": "x"}, "data": {"n": "0"}})).await.json();
+    counter["data"]["n"] = json!("1");
+    cluster.kill_store();
+
+    let mut connection = cluster.http2().await;
+    let updates = [(); 4].map(|()| {
+        let put = http::Request::put(format!("https://localhost{maps}/x"))
+            .header("authorization", format!("Bearer {}", cluster.token));
+        connection.send_request(put.body(counter.to_string().into()).unwrap())
+    });
+    assert_eq!(cluster.get(&format!("{maps}/x?timeout=1s")).await.status, 504);
+    cluster.start_store();
+    let mut statuses: Vec<_> = try_join_all(updates).await.unwrap().iter().map(http::Response::status).collect();
+    statuses.sort_unstable();
+    assert_eq!(statuses, [200, 409, 409, 409]);
+}

@@ -1,0 +1,126 @@
+//! Creates and deletes an owner's Pods, with upstream's events.
+
+use std::sync::Arc;
+
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::{self, PodTemplateSpec};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use trireme_client::{Client, DeleteParams, Error, EventRecorder, EventType, Object, TypedResource};
+
+use super::{effects, names, owner};
+use crate::slim::Pod;
+
+/// Creates and deletes Pods for owners of any kind.
+#[derive(Debug, Clone)]
+pub(crate) struct PodControl {
+    pub(crate) client: Client,
+    pub(crate) events: EventRecorder,
+}
+
+/// Builds a Pod from a template. Its name is generated here, once.
+pub(crate) fn from_template<O: TypedResource>(template: &PodTemplateSpec, owner: &O) -> v1::Pod {
+    let meta = template.metadata.clone().unwrap_or_default();
+    let base = names::prefix(owner.meta().name.as_deref().unwrap_or_default());
+    v1::Pod {
+        metadata: ObjectMeta {
+            name: Some(names::generate(&base)),
+            generate_name: Some(base),
+            namespace: owner.meta().namespace.clone(),
+            labels: meta.labels,
+            annotations: meta.annotations,
+            finalizers: meta.finalizers,
+            owner_references: Some(vec![owner::reference_to(owner)]),
+            ..ObjectMeta::default()
+        },
+        spec: template.spec.clone(),
+        status: None,
+    }
+}
+
+/// The batch sizes, until `count` is reached or `should_continue` returns false.
+fn batches(count: usize, should_continue: impl Fn() -> bool) -> impl Iterator<Item = usize> {
+    effects::slow_start(count).take_while(move |_| should_continue())
+}
+
+impl PodControl {
+    /// Creates Pods in batches that double while all succeed, so that a rejection, such as by a quota, occurs once
+    /// instead of once per Pod. Stops early if `should_continue` returns false or the namespace is terminating.
+    pub(crate) async fn create<O: TypedResource>(
+        &self,
+        owner: &O,
+        count: usize,
+        should_continue: impl Fn() -> bool,
+        build_pod: impl Fn(usize) -> v1::Pod,
+    ) -> Result<(), Error> {
+        let mut indexes = 0..count;
+        for size in batches(count, should_continue) {
+            let pods: Vec<_> = indexes.by_ref().take(size).map(&build_pod).collect();
+            let results = join_all(pods.iter().map(|pod| self.create_one(owner, pod))).await;
+            match results.into_iter().collect::<Result<(), _>>() {
+                Err(error) if error.is_namespace_terminating() => break,
+                other => other?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates one Pod.
+    async fn create_one<O: TypedResource>(&self, owner: &O, pod: &v1::Pod) -> Result<(), Error> {
+        let namespace = owner.meta().namespace.clone().unwrap_or_default();
+        match self.client.namespaced(namespace).create_with_retry(pod).await {
+            Ok(created) => {
+                let name = created.metadata.name.unwrap_or_default();
+                self.events.event(owner, EventType::Normal, "SuccessfulCreate", format!("Created pod: {name}"));
+                Ok(())
+            }
+            // Creates are expected to fail in a terminating namespace.
+            Err(error) if error.is_namespace_terminating() => Err(error),
+            Err(error) => {
+                self.events.event(owner, EventType::Warning, "FailedCreate", format!("Error creating: {error}"));
+                Err(error)
+            }
+        }
+    }
+
+    /// Deletes Pods concurrently.
+    pub(crate) async fn delete<O: TypedResource>(&self, owner: &O, pods: &[Arc<Pod>]) -> Result<(), Error> {
+        let results = join_all(pods.iter().map(|pod| self.delete_one(owner, pod))).await;
+        results.into_iter().collect::<Result<Vec<()>, _>>().map(drop)
+    }
+
+    /// Deletes one pod.
+    pub(crate) async fn delete_one<O: TypedResource>(&self, owner: &O, pod: &Pod) -> Result<(), Error> {
+        let key = pod.key();
+        match self.client.namespaced::<Pod>(&key.namespace).delete(&key.name, &DeleteParams::uid(pod.uid())).await {
+            Ok(_) => {
+                self.events.event(owner, EventType::Normal, "SuccessfulDelete", format!("Deleted pod: {}", key.name));
+                Ok(())
+            }
+            Err(error) if error.is_not_found() => Ok(()),
+            Err(error) => {
+                self.events.event(owner, EventType::Warning, "FailedDelete", format!("Error deleting: {error}"));
+                Err(error)
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::batches;
+
+    #[test]
+    fn pods_are_created_in_growing_batches() {
+        assert_eq!(batches(10, || true).collect::<Vec<_>>(), [1, 2, 4, 3]);
+        assert_eq!(batches(0, || true).count(), 0);
+    }
+
+    #[test]
+    fn creation_stops_when_the_owner_is_deleted() {
+        let checks = Cell::new(0);
+        let owner_exists = || checks.replace(checks.get() + 1) < 2;
+        assert_eq!(batches(10, owner_exists).collect::<Vec<_>>(), [1, 2]);
+    }
+}

@@ -1,0 +1,59 @@
+//! Checks the user documentation against the binaries.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::Context as _;
+use regex::Regex;
+
+/// Each service has a page, and every flag on that page exists in the binary.
+#[test]
+fn documented_service_flags_exist() -> anyhow::Result<()> {
+    let binary = trireme_testkit::trireme_binary()?;
+    for service in std::fs::read_dir(root().join("services"))? {
+        let name = service?.file_name().into_string().ok().context("the name of a service")?;
+        let page = root().join(format!("docs/services/{name}.md"));
+        let page = std::fs::read_to_string(&page).with_context(|| page.display().to_string())?;
+        let help = Command::new(binary.with_file_name(format!("trireme-{name}"))).arg("--help").output()?;
+        let missing = missing_flags(&page, &String::from_utf8(help.stdout)?)?;
+        assert!(
+            missing.is_empty(),
+            "docs/services/{name}.md names flags that trireme-{name} does not have: {missing:?}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+fn the_documented_options_of_up_exist() -> anyhow::Result<()> {
+    let page = std::fs::read_to_string(root().join("docs/up.md"))?;
+    let (_, section) = page.split_once("\n## `trireme up`\n").context("the section on `up`")?;
+    let section = section.split("\n## ").next().unwrap_or_default();
+    let help = Command::new(trireme_testkit::trireme_binary()?).args(["up", "--help"]).output()?;
+    assert_eq!(missing_flags(section, &String::from_utf8(help.stdout)?)?, [""; 0]);
+    Ok(())
+}
+
+#[test]
+fn the_example_controller_matches_its_source() -> anyhow::Result<()> {
+    let page = std::fs::read_to_string(root().join("docs/adding-a-controller.md"))?;
+    let source = std::fs::read_to_string(root().join("services/controllers/src/job/ttl.rs"))?;
+    let examples: Vec<_> = page.split("\n```rust\n").skip(1).filter_map(|rest| rest.split_once("```")).collect();
+    assert!(!examples.is_empty(), "the page has no Rust examples");
+    for (example, _) in examples {
+        assert!(source.contains(example), "job/ttl.rs differs from this example:\n{example}");
+    }
+    Ok(())
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
+}
+
+/// The flags that a page names but the binary's help does not.
+fn missing_flags(page: &str, help: &str) -> anyhow::Result<Vec<String>> {
+    let flag = Regex::new(r"`(--[a-z0-9-]+)")?;
+    let has = |flag: &str| help.split(|c: char| c.is_whitespace() || "=[],".contains(c)).any(|word| word == flag);
+    let documented = flag.captures_iter(page).filter_map(|captures| captures.get(1)).map(|found| found.as_str());
+    Ok(documented.filter(|flag| !has(flag)).map(str::to_owned).collect())
+}

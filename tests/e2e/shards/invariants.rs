@@ -1,0 +1,201 @@
+//! Checks the store's history against the invariants.
+//!
+//! In revision order, a key's epoch never decreases and equals that of the one lease that covers it at that revision.
+//! No shard stays with a stopped worker for longer than the lease duration plus [`SLACK`]. No Deployment has more Pods
+//! than its replicas plus its surge.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::{Duration, SystemTime},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use jiff::Timestamp;
+use serde_json::Value;
+use trireme_machinery::shard::{self, PART, Range, SELECTOR, SPLIT};
+use trireme_proto::store::v1::Fence;
+
+use super::{record::Version, workers::Uptimes};
+
+/// The replicas of each Deployment.
+pub(super) const REPLICAS: usize = 3;
+pub(super) const SURGE: usize = 1;
+
+const LEASE_PREFIX: &str = "/registry/leases/kube-system/";
+/// How long a shard may be unattended beyond the lease duration. It allows for a busy host, yet catches a second
+/// expiry.
+const SLACK: Duration = Duration::from_secs(5);
+
+/// Statistics of the checked history.
+#[derive(Debug, Default)]
+pub(super) struct Summary {
+    /// The number of fenced writes.
+    pub(super) fenced: usize,
+    /// How many of them were under the lease of a part.
+    pub(super) in_parts: usize,
+    /// The number of times that a shard lease moved.
+    pub(super) moves: usize,
+    /// The longest time that a shard was unattended.
+    pub(super) max_unattended: Duration,
+}
+
+/// The latest version of a shard lease.
+struct ShardLease {
+    epoch: i64,
+    keys: Range,
+    split: bool,
+    part: Option<u32>,
+    holder: String,
+    since: SystemTime,
+}
+
+pub(super) fn verify(history: &[Version], uptimes: &Uptimes, duration: Duration) -> anyhow::Result<Summary> {
+    let mut summary = Summary::default();
+    let mut leases: BTreeMap<String, ShardLease> = BTreeMap::new();
+    let mut epochs: BTreeMap<(bool, String), i64> = BTreeMap::new();
+    let mut pods: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for revision in history.chunk_by(|a, b| a.revision == b.revision) {
+        for version in revision {
+            // A takeover is fenced on the other worker's Lease, which is not a shard lease.
+            if let Some(fence) = version.fence.as_ref().filter(|fence| fence.controller != "claims") {
+                let lease = leases.get(&fence.claim).with_context(|| format!("no such shard lease: {fence:?}"))?;
+                check_fence(lease, fence, &mut epochs).with_context(|| version.key.clone())?;
+                if let Some((shard, _)) = fence.claim.split_once("-part-") {
+                    ensure!(
+                        leases.get(shard).is_some_and(|shard| shard.split),
+                        "{fence:?} in a shard that is not split"
+                    );
+                    summary.in_parts += 1;
+                }
+                summary.fenced += 1;
+            }
+        }
+        for version in revision {
+            if let Some(name) = version.key.strip_prefix(LEASE_PREFIX) {
+                let Some(lease) = version.object.as_ref().and_then(|object| parse_lease(object, version.revision))
+                else {
+                    leases.remove(name);
+                    continue;
+                };
+                if let Some(before) = leases.get(name) {
+                    let unattended = unattended_time(before, lease.since, uptimes);
+                    ensure!(
+                        unattended <= duration + SLACK,
+                        "{name} was unattended for {unattended:?}, until {}",
+                        version.revision
+                    );
+                    summary.max_unattended = summary.max_unattended.max(unattended);
+                }
+                leases.insert(name.to_owned(), lease);
+                summary.moves += 1;
+            } else if let Some((namespace, pod)) =
+                version.key.strip_prefix("/registry/pods/").and_then(|key| key.split_once('/'))
+            {
+                let deployment = pod.split('-').next().unwrap_or(pod);
+                let existing = pods.entry(format!("{namespace}/{deployment}")).or_default();
+                match version.object.as_ref().filter(|pod| pod["metadata"]["deletionTimestamp"].is_null()) {
+                    Some(_) => existing.insert(pod.to_owned()),
+                    None => existing.remove(pod),
+                };
+            }
+        }
+        if let Some((deployment, pods)) = pods.iter().find(|(_, pods)| pods.len() > REPLICAS + SURGE) {
+            bail!("{deployment} has {} Pods at revision {}", pods.len(), revision[0].revision);
+        }
+    }
+    Ok(summary)
+}
+
+/// Checks a write's fence against the current shard lease and against the key's earlier writes.
+fn check_fence(lease: &ShardLease, fence: &Fence, epochs: &mut BTreeMap<(bool, String), i64>) -> anyhow::Result<()> {
+    ensure!(fence.epoch == lease.epoch, "{fence:?}, but the lease is at epoch {}", lease.epoch);
+    // A key without a namespace is a Namespace's name, or belongs to the leader, which covers all keys.
+    let scope = fence.key.split_once('/').map_or(&*fence.key, |(namespace, _)| namespace);
+    ensure!(lease.keys.contains_key(scope), "{fence:?} is not in {}", lease.keys);
+    let part = fence.key.split_once('/').and_then(|(namespace, name)| shard::part(namespace, name));
+    ensure!(!lease.split || lease.part == part, "{fence:?} is in part {part:?}");
+    // A key's epochs keep rising when its shard is split or merged.
+    let last = epochs.entry((fence.claim.ends_with("-leader"), fence.key.clone())).or_default();
+    ensure!(*last <= fence.epoch, "{fence:?} after epoch {last}");
+    *last = fence.epoch;
+    Ok(())
+}
+
+fn parse_lease(lease: &Value, epoch: i64) -> Option<ShardLease> {
+    let keys = lease["metadata"]["annotations"][SELECTOR].as_str()?.parse().ok()?;
+    let since: Timestamp = lease["spec"]["acquireTime"].as_str()?.parse().ok()?;
+    let annotation = |name: &str| lease["metadata"]["annotations"][name].as_str();
+    let (split, part) = (annotation(SPLIT).is_some(), annotation(PART).and_then(|part| part.parse().ok()));
+    Some(ShardLease {
+        epoch,
+        keys,
+        split,
+        part,
+        holder: lease["spec"]["holderIdentity"].as_str()?.to_owned(),
+        since: since.into(),
+    })
+}
+
+/// The longest time for which a stopped worker held a shard lease before it moved.
+fn unattended_time(lease: &ShardLease, moved: SystemTime, uptimes: &Uptimes) -> Duration {
+    let Some(uptimes) = uptimes.get(&lease.holder) else { return Duration::ZERO };
+    // The gaps between the periods in which the worker ran.
+    let next = uptimes.iter().skip(1).map(|(from, _)| Some(*from)).chain([None]);
+    let pauses = uptimes.iter().zip(next).filter_map(|((_, until), next)| Some(((*until)?, next.unwrap_or(moved))));
+    let unattended =
+        pauses.map(|(until, next)| next.min(moved).duration_since(until.max(lease.since)).unwrap_or_default());
+    unattended.max().unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    const FULL_RANGE: &str = "namespaceRange('0x0000000000000000', '0x10000000000000000')";
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(1_000 + second).unwrap()
+    }
+
+    fn lease(revision: i64, holder: &str, second: i64) -> Version {
+        let object = json!({
+            "metadata": {"annotations": {SELECTOR: FULL_RANGE}},
+            "spec": {"holderIdentity": holder, "acquireTime": at(second).to_string()},
+        });
+        Version { revision, key: format!("{LEASE_PREFIX}c-0"), object: Some(object), fence: None }
+    }
+
+    fn pod(revision: i64, name: &str, epoch: i64) -> Version {
+        let fence = Fence { controller: "x".into(), key: "a/web".into(), shard: 0, epoch, claim: "c-0".into() };
+        let key = format!("/registry/pods/a/web-{name}");
+        Version { revision, key, object: Some(json!({"metadata": {}})), fence: Some(fence) }
+    }
+
+    fn verify_all(history: &[Version], uptimes: &Uptimes) -> Result<usize, String> {
+        let summary = verify(history, uptimes, Duration::from_secs(10));
+        summary.map(|summary| summary.fenced).map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn detects_each_violation() {
+        let uptimes = Uptimes::from([("w".to_owned(), vec![(at(0).into(), Some(at(5).into()))])]);
+        let good = [lease(1, "w", 0), pod(2, "p1", 1), lease(3, "v", 17), pod(4, "p2", 3)];
+        assert_eq!(verify_all(&good, &uptimes), Ok(2));
+        let stale = [lease(1, "w", 0), lease(3, "v", 1), pod(4, "p2", 1)];
+        assert!(verify_all(&stale, &uptimes).unwrap_err().contains("but the lease is at epoch 3"));
+        // A Namespace is in the same shard as its objects.
+        let half = Range::of(0, 2).unwrap();
+        let out_of_range = (0..).map(|n| format!("team-{n}")).find(|name| !half.contains_key(name)).unwrap();
+        let (mut part, mut elsewhere) = (lease(1, "w", 0), pod(2, "p1", 1));
+        part.object.as_mut().unwrap()["metadata"]["annotations"][SELECTOR] = json!(half.to_string());
+        elsewhere.fence.as_mut().unwrap().key = out_of_range;
+        assert!(verify_all(&[part, elsewhere], &uptimes).unwrap_err().contains("is not in"));
+        let late = [lease(1, "w", 0), lease(3, "v", 21)];
+        assert!(verify_all(&late, &uptimes).unwrap_err().contains("unattended for 16s"));
+        let many: Vec<Version> =
+            std::iter::once(lease(1, "w", 0)).chain((2..7).map(|n| pod(n, &n.to_string(), 1))).collect();
+        assert!(verify_all(&many, &uptimes).unwrap_err().contains("has 5 Pods"));
+    }
+}
