@@ -4,7 +4,7 @@ name: trireme
 
 x-service: &service
   restart: unless-stopped
-  # Eight times a node's weight, so that a burst of Pod starts does not starve the control plane.
+  # Eight times a node's CPU weight, so that a burst of Pod starts does not starve the control plane.
   cpu_shares: &priority 8192
   read_only: true
   cap_drop: [ALL]
@@ -147,7 +147,7 @@ services:
     image: trireme.local/apiserver:0.1.0
     build:
       target: apiserver
-    # Started, not healthy: any two members are enough, and the API server waits for them itself.
+    # Waits only until the members have started, not until they are healthy: any two are enough, and the API server waits for them itself.
     depends_on: [store-1, store-2, store-3]
     command:
       - --etcd-servers=https://store-1:2379,https://store-2:2379,https://store-3:2379
@@ -245,7 +245,7 @@ services:
         limits:
           memory: 512m
 
-  # Workers that share the work: docker compose up --detach --scale controllers=4
+  # The controller manager. Its replicas (workers) divide the namespaces: docker compose up --detach --scale controllers=4
   controllers:
     <<: *service
     image: trireme.local/controllers:0.1.0
@@ -324,7 +324,7 @@ services:
         limits:
           memory: 256m
 
-  # Gives LoadBalancer Services an address and routes it to the nodes; deletes the Nodes that were scaled away.
+  # Gives LoadBalancer Services an address and routes it to the nodes; deletes Nodes after a scale-down.
   cloud-controller:
     <<: *service
     image: trireme.local/cloud-controller:0.1.0
@@ -511,7 +511,7 @@ services:
     image: trireme.local/pki:0.1.0
     profiles: [manual]
     restart: "no"
-    # The log would hold a copy of the backup.
+    # The backup goes to standard output, so Docker's log would hold a copy of it.
     logging:
       driver: none
     environment: [TRIREME_BACKUP_PASSPHRASE]
@@ -523,7 +523,7 @@ services:
     command: ["-"]
     volumes: ["pki:/pki:ro"]
 
-  # Into empty volumes: docker compose run --rm -T restore < cluster.backup
+  # Restores a backup into empty volumes: docker compose run --rm -T restore < cluster.backup
   restore:
     <<: *backup
     build:

@@ -90,7 +90,7 @@ scheduler:
     limits: { memory: 512Mi }
 
 controllers:
-  # The workers share the namespaces among themselves. Not used while autoscaling is enabled.
+  # The number of controller workers, which divide the namespaces among themselves. Ignored while autoscaling is enabled.
   replicas: 2
   autoscaling:
     enabled: false
@@ -104,7 +104,7 @@ controllers:
 
 cloudController:
   enabled: true
-  # `none` runs no controller. `local` manages the Nodes in an --instances-dir; see docs/helm.md.
+  # `none` runs no controller. `local` manages the Nodes that are listed in its --instances-dir; see docs/helm.md.
   provider: none
   extraArgs: []
   extraVolumes: []
@@ -142,7 +142,7 @@ nats:
 postgres:
   enabled: true
   image: postgres:17.9-bookworm
-  # Merged over the top-level podSecurityContext: the image's own user.
+  # Merged over the top-level podSecurityContext, to run as the image's own user.
   podSecurityContext:
     runAsUser: 999
     runAsGroup: 999

@@ -1,4 +1,4 @@
-//! The gRPC protocols of Trireme, compiled from the `.proto` files beside this crate.
+//! The gRPC protocols of Trireme, compiled from the `.proto` files in this crate's directory.
 //!
 //! Public protocols (etcd v3, CRI v1) are declared only as far as this project uses them. Message names and field
 //! numbers come from the protocol; the comments are original.
