@@ -84,7 +84,7 @@ type Revision = Result<Arc<Applied>, BroadcastStreamRecvError>;
 impl StreamHandler<Revision> for Publisher {
     fn handle(&mut self, revision: Revision, context: &mut Context<Self>) {
         match revision {
-            Ok(applied) => self.publish_revision(&applied, context),
+            Ok(applied) => actor::timed(|| self.publish_revision(&applied, context)),
             Err(BroadcastStreamRecvError::Lagged(missed)) => {
                 metrics::counter!("trireme_bus_dropped_total", "reason" => "store behind").increment(missed);
             }

@@ -11,6 +11,8 @@ use actix::dev::MessageResponse;
 use actix::{Actor, ActorFuture, AsyncContext as _, Context, Handler, Message};
 use tokio::time::{Instant, Sleep};
 
+use super::timed;
+
 /// How long an actor may handle inputs before the others on its thread get a turn.
 const TIME_SLICE: Duration = Duration::from_micros(500);
 
@@ -40,7 +42,7 @@ where
         let started = Instant::now();
         while !context.waiting() {
             let message = task::ready!((self.0)(actor, cx));
-            let result = <A as Handler<M>>::handle(actor, message, context);
+            let result = timed(|| <A as Handler<M>>::handle(actor, message, context));
             MessageResponse::handle(result, context, None);
             if started.elapsed() > TIME_SLICE {
                 // Unlike a direct wake-up, this lets timers and the actors woken by other threads run first.

@@ -5,20 +5,20 @@
 
 use std::pin::Pin;
 use std::task::{self, Poll};
-use std::time::Instant;
 
 use actix::dev::{Envelope, EnvelopeProxy as _};
 use actix::{Actor, ActorFuture, AsyncContext as _, Context};
-use metrics::{Gauge, Histogram};
+use metrics::Gauge;
 use tokio::sync::mpsc;
 use tracing::Span;
+
+use super::timed;
 
 /// Creates the mailbox of one generation of an actor. It is unbounded because `Address` enforces the limit.
 pub(super) fn channel<A: Actor>(kind: &str) -> (Sender<A>, Mailbox<A>) {
     let (sender, receiver) = mpsc::unbounded_channel();
     let depth = metrics::gauge!("trireme_actor_mailbox_depth", "actor" => kind.to_owned());
-    let handling_duration = metrics::histogram!("trireme_actor_handling_duration_seconds", "actor" => kind.to_owned());
-    (Sender { sender, depth }, Mailbox { receiver, handling_duration })
+    (Sender { sender, depth }, Mailbox { receiver })
 }
 
 pub(super) struct Sender<A: Actor> {
@@ -29,7 +29,6 @@ pub(super) struct Sender<A: Actor> {
 /// Delivers messages to the actor in whose context it is spawned.
 pub(super) struct Mailbox<A: Actor> {
     receiver: mpsc::UnboundedReceiver<Queued<A>>,
-    handling_duration: Histogram,
 }
 
 struct Queued<A: Actor> {
@@ -69,9 +68,7 @@ impl<A: Actor<Context = Context<A>>> ActorFuture<A> for Mailbox<A> {
                 return Poll::Ready(());
             };
             drop(depth_guard);
-            let started = Instant::now();
-            span.in_scope(|| envelope.handle(actor, context));
-            self.handling_duration.record(started.elapsed());
+            timed(|| span.in_scope(|| envelope.handle(actor, context)));
         }
         Poll::Pending
     }

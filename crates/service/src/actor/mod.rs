@@ -14,6 +14,7 @@ mod inputs;
 mod mailbox;
 mod supervisor;
 mod threads;
+mod timing;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,6 +27,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::inputs::{Timer, poll_inputs};
 use self::supervisor::{State, Supervisor};
 use self::threads::Pool;
+pub use self::timing::timed;
 
 /// How long an actor may take to exit after a panic.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -89,7 +91,7 @@ where
     supervise(Pool::Heartbeats, name.clone(), name, factory, Limits::default())
 }
 
-/// Starts one of many actors of a kind, such as a Pod's worker. Only `kind` labels the mailbox metrics, so that their
+/// Starts one of many actors of a kind, such as a Pod's worker. Only `kind` labels the metrics, so that their
 /// number stays bounded.
 pub fn spawn_instance<A, F>(kind: &str, instance: &str, factory: F, limits: Limits) -> Address<A>
 where

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::mailbox;
+use super::{mailbox, timing};
 use crate::run::panic_message;
 use crate::tasks::RestartDelay;
 
@@ -19,7 +19,7 @@ pub(super) enum State<A: Actor> {
 }
 
 pub(super) struct Supervisor<A: Actor, F> {
-    /// Labels the mailbox metrics, which the instances of one kind share.
+    /// Labels the metrics, which the instances of one kind share.
     pub(super) kind: String,
     pub(super) name: String,
     pub(super) factory: F,
@@ -36,7 +36,7 @@ impl<A: Actor<Context = Context<A>>, F: Fn() -> A> Supervisor<A, F> {
             let started = Instant::now();
             let Err(panic) = self.run_generation(generation).await else { break };
             self.state.send_replace(State::Restarting);
-            metrics::counter!("trireme_actor_restarts_total", "actor" => self.name.clone()).increment(1);
+            metrics::counter!("trireme_actor_restarts_total", "actor" => self.kind.clone()).increment(1);
             tracing::error!(actor = self.name, "actor panicked; restarting it: {panic}");
             tokio::select! {
                 () = tokio::time::sleep(backoff.next_delay(started.elapsed())) => {}
@@ -57,7 +57,7 @@ impl<A: Actor<Context = Context<A>>, F: Fn() -> A> Supervisor<A, F> {
         context.spawn(mailbox);
         self.state.send_replace(State::Running { generation, mailbox: sender });
         // Use a separate task, so that tokio catches its panics.
-        let mut task = tokio::task::spawn_local(context.into_future(actor));
+        let mut task = tokio::task::spawn_local(timing::scope(&self.kind, context.into_future(actor)));
         tokio::select! {
             result = &mut task => match result {
                 Err(error) if error.is_panic() => Err(panic_message(&*error.into_panic())),

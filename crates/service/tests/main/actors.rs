@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::Poll;
 
 use actix::{Actor, AsyncContext as _, Context, Handler, Message, ResponseActFuture, WrapFuture as _};
 use tokio::sync::Notify;
@@ -215,6 +216,37 @@ async fn messages_carry_the_trace_context_and_are_measured() {
     poll::holds("the mailbox is empty", || exported(r#"trireme_actor_mailbox_depth{actor="measured"} 0"#))
         .await
         .unwrap();
+
+    let _address = actor::spawn("polling", || Countdown(5), Limits::default());
+    let handled = || exported(r#"trireme_actor_handling_duration_seconds_count{actor="polling"} 5"#);
+    poll::holds("polled inputs are timed too", handled).await.unwrap();
+
+    let address = actor::spawn_instance("restarted", "one", factory, Limits::default());
+    address.inject_panic().await;
+    assert!(exported(r#"trireme_actor_restarts_total{actor="restarted"} 1"#), "the label must not name the instance");
+}
+
+/// Polls this many ticks from itself.
+struct Countdown(u32);
+
+#[derive(Message)]
+#[rtype(result = "()")]
+struct Tick;
+
+impl Actor for Countdown {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        actor::poll_inputs(context, |countdown, _| if countdown.0 > 0 { Poll::Ready(Tick) } else { Poll::Pending });
+    }
+}
+
+impl Handler<Tick> for Countdown {
+    type Result = ();
+
+    fn handle(&mut self, _: Tick, _: &mut Context<Self>) {
+        self.0 -= 1;
+    }
 }
 
 #[tokio::test]

@@ -107,7 +107,7 @@ impl Actor for Writer {
 
 impl StreamHandler<Batch> for Writer {
     fn handle(&mut self, Batch(batch): Batch, context: &mut Context<Self>) {
-        self.state.apply(batch);
+        actor::timed(|| self.state.apply(batch));
         self.retry_undecrypted(context);
     }
 
