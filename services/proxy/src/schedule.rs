@@ -7,11 +7,12 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 use trireme_client::{Event, Subscription, SyncReporter, Triggers};
+use trireme_service::Backoff;
 use trireme_service::actor::Address;
 
 use crate::actor::{SyncActor, SyncRules, Verify};
 use crate::catalog::Catalog;
-use crate::sync::{Progress, next_backoff};
+use crate::sync::{Progress, retry_backoff};
 use crate::tamper::TamperWatch;
 
 /// Keeps the proxy from fighting at full speed with a process that keeps changing the rules.
@@ -81,7 +82,7 @@ struct Pending {
     due: Instant,
     triggers: Triggers,
     rewrite: bool,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 impl Scheduler {
@@ -138,7 +139,7 @@ impl Scheduler {
             due,
             triggers: Triggers::default(),
             rewrite: false,
-            backoff: Duration::ZERO,
+            backoff: retry_backoff(),
         })
     }
 
@@ -157,9 +158,9 @@ impl Scheduler {
                 None
             }
             Err(error) => {
-                let backoff = next_backoff(pending.backoff);
+                let backoff = pending.backoff.next_delay();
                 tracing::error!(%error, ?backoff, "failed to write rules");
-                Some(Pending { due: Instant::now() + backoff, backoff, ..pending })
+                Some(Pending { due: Instant::now() + backoff, ..pending })
             }
         }
     }

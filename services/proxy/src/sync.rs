@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use tracing::Instrument as _;
 use trireme_client::trigger::{HandledIntents, parent};
 use trireme_client::{ObjectKey, Store, Triggers};
+use trireme_service::Backoff;
 use trireme_telemetry::{Kind, SpanExt as _, span};
 
 use crate::catalog::Catalog;
@@ -103,7 +104,7 @@ pub struct Syncer {
     /// The last cleanup of conntrack entries failed, so the next one covers all Services.
     cleanup_failed: bool,
     handled: HandledIntents,
-    backoff: Duration,
+    backoff: Backoff,
 }
 
 /// The released name of [`Syncer`].
@@ -128,7 +129,7 @@ impl Syncer {
             checks_published: false,
             cleanup_failed: false,
             handled: HandledIntents::default(),
-            backoff: Duration::ZERO,
+            backoff: retry_backoff(),
         }
     }
 
@@ -176,7 +177,7 @@ impl Syncer {
         self.publish_health_checks();
         self.clean_conntrack().await;
         self.progress.mark_synced();
-        self.backoff = Duration::ZERO;
+        self.backoff.reset();
         if written {
             // A listing takes time in proportion to the table, so an incremental change leaves it to `verify`.
             let is_incremental = self.mode == Mode::Nftables && !is_rewrite;
@@ -231,8 +232,7 @@ impl Syncer {
 
     /// The backoff after another failure.
     pub fn next_delay(&mut self) -> Duration {
-        self.backoff = next_backoff(self.backoff);
-        self.backoff
+        self.backoff.next_delay()
     }
 
     fn span(&self, triggers: &Triggers) -> tracing::Span {
@@ -281,9 +281,9 @@ impl Syncer {
     }
 }
 
-/// The delay after a failure, given the previous delay.
-pub(crate) fn next_backoff(previous: Duration) -> Duration {
-    (previous * 2).clamp(MIN_BACKOFF, MAX_BACKOFF)
+/// The delays between failed syncs.
+pub(crate) fn retry_backoff() -> Backoff {
+    Backoff::new(MIN_BACKOFF, MAX_BACKOFF).with_jitter(0.0)
 }
 
 // === Deprecated aliases ===

@@ -7,11 +7,13 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::time::Instant;
+use trireme_service::Backoff;
 
 /// The polling interval of the file.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// The initial and the maximum interval between checks of the container's state.
-const STATE_CHECK_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The bounds of the interval between checks of the container's state.
+const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Why [`Watch::wait`] returned.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,18 +29,17 @@ pub(super) struct Watch {
     path: PathBuf,
     /// The file's identity and length at the last poll.
     seen: Option<(u64, u64)>,
-    /// The time of the next state check, and the interval before it.
-    next_check: (Instant, Duration),
+    check_intervals: Backoff,
+    /// The time of the next state check.
+    next_check: Instant,
 }
 
 impl Watch {
     /// Starts watching. The caller must then read the file to its end.
     pub(super) fn new(path: &Path) -> Self {
-        Self {
-            seen: inode_and_len(path),
-            path: path.to_owned(),
-            next_check: (Instant::now() + STATE_CHECK_BOUNDS.0, STATE_CHECK_BOUNDS.0),
-        }
+        let mut check_intervals = Backoff::new(MIN_CHECK_INTERVAL, MAX_CHECK_INTERVAL).with_jitter(0.0);
+        let next_check = Instant::now() + check_intervals.next_delay();
+        Self { seen: inode_and_len(path), path: path.to_owned(), check_intervals, next_check }
     }
 
     /// Waits until there is something to do.
@@ -47,16 +48,15 @@ impl Watch {
             let current = inode_and_len(&self.path);
             if current != self.seen {
                 self.seen = current;
-                self.next_check = (Instant::now() + STATE_CHECK_BOUNDS.0, STATE_CHECK_BOUNDS.0);
+                self.check_intervals.reset();
+                self.next_check = Instant::now() + self.check_intervals.next_delay();
                 return WatchEvent::Changed;
             }
-            let (due, interval) = self.next_check;
-            if Instant::now() >= due {
-                let next_interval = (interval * 2).min(STATE_CHECK_BOUNDS.1);
-                self.next_check = (Instant::now() + next_interval, next_interval);
+            if Instant::now() >= self.next_check {
+                self.next_check = Instant::now() + self.check_intervals.next_delay();
                 return WatchEvent::CheckState;
             }
-            tokio::time::sleep_until(due.min(Instant::now() + POLL_INTERVAL)).await;
+            tokio::time::sleep_until(self.next_check.min(Instant::now() + POLL_INTERVAL)).await;
         }
     }
 }

@@ -3,6 +3,7 @@
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use std::collections::HashMap;
 use std::time::Duration;
+use trireme_service::backoff::exponential;
 
 const INITIAL_DELAY: Duration = Duration::from_secs(10);
 /// The maximum delay (upstream's `maxContainerBackOff`).
@@ -10,6 +11,8 @@ pub const MAX_DELAY: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Clone, Copy)]
 struct Entry {
+    /// The number of failures before the last one.
+    earlier_failures: u32,
     delay: Duration,
     since: Timestamp,
 }
@@ -58,8 +61,9 @@ impl Backoffs {
     /// Records a failure, which doubles the delay.
     pub fn next(&mut self, key: &str, now: Timestamp) {
         let entry = self.entries.get(key).filter(|entry| !entry.is_stale(now));
-        let delay = entry.map_or(INITIAL_DELAY, |entry| entry.delay * 2).min(self.cap.unwrap_or(MAX_DELAY));
-        self.entries.insert(key.to_owned(), Entry { delay, since: now });
+        let earlier_failures = entry.map_or(0, |entry| entry.earlier_failures.saturating_add(1));
+        let delay = exponential(INITIAL_DELAY, self.cap.unwrap_or(MAX_DELAY), earlier_failures);
+        self.entries.insert(key.to_owned(), Entry { earlier_failures, delay, since: now });
     }
 
     /// Forgets the failures of a key.
