@@ -6,15 +6,19 @@ use crate::cri::Cri;
 use crate::cri::state::{PodState, Stage};
 use crate::pod::view;
 use async_trait::async_trait;
+use futures::FutureExt as _;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use k8s_openapi::jiff::Timestamp;
 use std::collections::HashMap;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
 /// How often a check that cannot be run is attempted in one period.
 const MAX_ATTEMPTS: usize = 3;
+/// The delay before probing resumes after a panic.
+const RESTART_DELAY: Duration = Duration::from_secs(1);
 
 /// Called when a result changed.
 pub type Report = Arc<dyn Fn(Outcome) + Send + Sync>;
@@ -90,7 +94,7 @@ impl Watchers {
                     report: report.clone(),
                     observer: self.observer.clone(),
                 };
-                tokio::spawn(watcher.run())
+                tokio::spawn(watcher.supervise())
             });
         }
     }
@@ -177,7 +181,21 @@ impl Streak {
 }
 
 impl Watcher {
-    async fn run(self) {
+    /// Probes until the result is final. After a panic it starts over, since the container would otherwise stay ready
+    /// and alive whatever happened to it.
+    async fn supervise(self) {
+        while AssertUnwindSafe(self.run()).catch_unwind().await.is_err() {
+            metrics::counter!("trireme_task_panics_total", "task" => "probe").increment(1);
+            tracing::error!(
+                pod = view::formatted(&self.pod),
+                container = self.container,
+                "probe panicked; restarting it"
+            );
+            tokio::time::sleep(RESTART_DELAY).await;
+        }
+    }
+
+    async fn run(&self) {
         let seconds = |value: Option<i32>, default: u64| {
             Duration::from_secs(value.filter(|value| *value > 0).map_or(default, |value| value.unsigned_abs().into()))
         };

@@ -1,5 +1,6 @@
 use super::*;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A probe that returns scripted results.
 struct Script(Arc<Mutex<std::vec::IntoIter<Result<(), Failure>>>>);
@@ -100,4 +101,34 @@ async fn a_runtime_outage_is_not_a_probe_failure() {
     };
     let result = prober.attempt(Duration::from_secs(1)).await;
     assert!(matches!(result, Err(Failure::Errored(_))), "{result:?}");
+}
+
+/// Panics at its first attempt, and then succeeds.
+struct PanicsOnce(AtomicBool);
+
+#[async_trait]
+impl Prober for PanicsOnce {
+    async fn attempt(&self, _: Duration) -> Result<Option<String>, Failure> {
+        assert!(self.0.swap(true, Ordering::Relaxed), "injected panic");
+        Ok(None)
+    }
+}
+
+#[tokio::test]
+async fn probing_resumes_after_a_panic() {
+    let (sender, outcomes) = std::sync::mpsc::channel();
+    let watcher = Watcher {
+        pod: Arc::default(),
+        container: "c".into(),
+        container_id: "id".into(),
+        kind: Kind::Startup,
+        probe: Probe::default(),
+        started_at: 0,
+        prober: Box::new(PanicsOnce(AtomicBool::new(false))),
+        events: Arc::new(RecordedEvents::default()),
+        report: Arc::new(move |outcome: Outcome| sender.send(outcome.success).unwrap()),
+        observer: None,
+    };
+    watcher.supervise().await;
+    assert_eq!(outcomes.try_iter().collect::<Vec<_>>(), [true]);
 }
