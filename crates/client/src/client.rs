@@ -11,6 +11,7 @@ use tracing::Instrument as _;
 use trireme_machinery::codec::deep;
 use trireme_machinery::status::cause;
 use trireme_service::backoff::Backoff;
+use trireme_service::rate_limit::TokenBucket;
 use trireme_telemetry::attributes::{ERROR_TYPE, HTTP_METHOD, HTTP_STATUS, NAMESPACE, OBJECT, RESOURCE};
 use trireme_telemetry::{Hop, Kind, Parent, SpanExt as _, TraceParent};
 
@@ -18,7 +19,6 @@ use crate::config::Config;
 use crate::context::{self, Effect, Write};
 use crate::error::Error;
 use crate::key::ObjectKey;
-use crate::limit::Limiter;
 use crate::object::{ApiResource, MetaObject, Object};
 use crate::token::Bearer;
 use crate::transport::grpc::Grpc;
@@ -37,7 +37,8 @@ struct Inner {
     /// The gRPC transport, if configured. It then carries everything except raw paths.
     grpc: Option<Grpc>,
     bearer: Option<Arc<Bearer>>,
-    limiter: Option<Arc<Limiter>>,
+    /// `--kube-api-qps`. The mutex is fair, so requests get their tokens in order and only the first one sleeps.
+    limiter: Option<Arc<tokio::sync::Mutex<TokenBucket>>>,
     config: Config,
     /// The groups and versions of extension API servers, which only REST reaches.
     aggregated: RwLock<BTreeSet<(String, String)>>,
@@ -53,7 +54,7 @@ impl Client {
         let rest = Rest::new(&config, bearer.clone())?;
         let endpoint = config.resources_endpoint.as_deref();
         let grpc = endpoint.map(|endpoint| Grpc::new(&config, endpoint, bearer.clone())).transpose()?;
-        let limiter = config.qps.map(|qps| Arc::new(Limiter::new(qps, config.burst)));
+        let limiter = config.qps.map(|qps| Arc::new(TokenBucket::new(qps, config.burst).into()));
         let aggregated = RwLock::default();
         Ok(Self { inner: Arc::new(Inner { rest, grpc, bearer, limiter, config, aggregated }) })
     }
@@ -195,7 +196,7 @@ impl Client {
     /// Applies the rate limit, except to heartbeats.
     async fn throttle(&self) {
         if let Some(limiter) = self.inner.limiter.as_ref().filter(|_| !context::is_untraced()) {
-            limiter.acquire().await;
+            limiter.lock().await.take().await;
         }
     }
 }

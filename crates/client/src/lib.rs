@@ -37,7 +37,6 @@ mod fence;
 pub mod informer;
 mod key;
 pub mod leases;
-mod limit;
 mod object;
 mod params;
 pub mod placement;

@@ -1,6 +1,6 @@
 //! Forwards upgrade requests to a backend.
 
-use std::time::Duration;
+use std::rc::Rc;
 
 use actix_web::body::BodyStream;
 use actix_web::http::StatusCode;
@@ -14,8 +14,8 @@ use http_body_util::{BodyExt as _, Collected, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use tokio::io::AsyncWriteExt as _;
-use tokio::time::{Instant, sleep_until};
 use tokio_util::io::ReaderStream;
+use trireme_service::rate_limit::TokenBucket;
 
 use crate::inspect::SpdyFlag;
 
@@ -37,8 +37,8 @@ const ERROR_HEADERS: [&str; 2] = ["content-type", "x-accepted-stream-protocol-ve
 const MAX_ERROR_BYTES: usize = 1 << 20;
 /// The size of one read from a backend.
 const CHUNK_BYTES: usize = 32 << 10;
-/// How much idle time can be made up for. Timers fire late, which would otherwise keep slowing small writes down.
-const MAX_BURST_CREDIT: Duration = Duration::from_millis(100);
+/// A connection may burst by this fraction of a second's bytes.
+const BURST_SECONDS: f64 = 0.1;
 
 /// A protocol that a connection can upgrade to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,11 +54,7 @@ pub enum Upgrade {
 pub struct BandwidthLimit(pub u64);
 
 /// The rate limiter for one direction of a connection.
-struct RateLimiter {
-    limit: BandwidthLimit,
-    /// When all bytes so far will have passed.
-    ready_at: Instant,
-}
+struct RateLimiter(Option<Rc<TokenBucket>>);
 
 /// Why a backend's response could not be relayed.
 #[derive(Debug, thiserror::Error)]
@@ -74,25 +70,19 @@ pub enum Error {
 // === impl RateLimiter ===
 
 impl RateLimiter {
-    fn new(limit: BandwidthLimit) -> Self {
-        Self { limit, ready_at: Instant::now() }
+    fn new(BandwidthLimit(bytes_per_second): BandwidthLimit) -> Self {
+        let rate = bytes_per_second as f64;
+        Self((bytes_per_second > 0).then(|| Rc::new(TokenBucket::new(rate, (rate * BURST_SECONDS) as u32))))
     }
 
     /// Waits until `bytes` bytes may pass.
-    fn throttle(&mut self, bytes: usize) -> impl Future<Output = ()> + use<> {
-        let until = (self.limit.0 > 0).then(|| self.reserve(Instant::now(), bytes));
+    fn throttle(&self, bytes: usize) -> impl Future<Output = ()> + use<> {
+        let bucket = self.0.clone();
         async move {
-            if let Some(until) = until {
-                sleep_until(until).await;
+            if let Some(bucket) = bucket {
+                bucket.take_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await;
             }
         }
-    }
-
-    /// Returns when `bytes` bytes that arrive `now` will have passed.
-    fn reserve(&mut self, now: Instant, bytes: usize) -> Instant {
-        let from = now.checked_sub(MAX_BURST_CREDIT).map_or(now, |earliest| self.ready_at.max(earliest));
-        self.ready_at = from + Duration::from_secs_f64(bytes as f64 / self.limit.0 as f64);
-        self.ready_at
     }
 }
 
@@ -193,7 +183,7 @@ pub async fn join(
 ) -> Result<HttpResponse, Error> {
     let upgraded = hyper::upgrade::on(&mut backend_response).await?;
     let (from_backend, mut to_backend) = tokio::io::split(TokioIo::new(upgraded));
-    let mut limiter = RateLimiter::new(limit);
+    let limiter = RateLimiter::new(limit);
     // The payload is bound to this thread; the task ends when either side closes.
     actix_web::rt::spawn(async move {
         while let Some(Ok(chunk)) = payload.next().await {
@@ -211,7 +201,7 @@ pub async fn join(
     copy_headers(backend_response.headers(), &NEGOTIATED_HEADERS, |name, value| {
         response.append_header((name, value));
     });
-    let mut limiter = RateLimiter::new(limit);
+    let limiter = RateLimiter::new(limit);
     let chunks = ReaderStream::with_capacity(from_backend, CHUNK_BYTES).then(move |chunk| {
         let delay = limiter.throttle(chunk.as_ref().map_or(0, Bytes::len));
         async move {
@@ -266,20 +256,5 @@ mod tests {
         assert!(futures::poll!(&mut slow).is_pending());
         let mut fast = pin!(RateLimiter::new(BandwidthLimit::default()).throttle(usize::MAX));
         assert!(futures::poll!(&mut fast).is_ready());
-    }
-
-    #[test]
-    fn small_chunks_are_as_fast_as_large_ones() {
-        let started = Instant::now();
-        let mut limiter = RateLimiter { limit: BandwidthLimit(1000), ready_at: started };
-        let mut now = started;
-        for _ in 0..1000 {
-            // Every timer is late.
-            now = limiter.reserve(now, 1) + Duration::from_millis(1);
-        }
-        assert_eq!(limiter.ready_at, started + Duration::from_secs(1));
-        // A long pause does not earn an equally long burst.
-        now += Duration::from_secs(10);
-        assert_eq!(limiter.reserve(now, 1000), now + Duration::from_secs(1) - MAX_BURST_CREDIT);
     }
 }

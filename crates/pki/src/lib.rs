@@ -19,6 +19,7 @@ mod encryption;
 mod error;
 mod files;
 mod identity;
+pub mod jwt_provider;
 mod keys;
 mod kubeconfig;
 mod layout;

@@ -1,10 +1,10 @@
-//! The harness that every service runs in.
+//! The runtime that all services share.
 //!
 //! - [`parse`] reads flags and an optional configuration file; [`CommonArgs`] are the flags that all services share.
 //! - [`run_main`] sets up the runtime, TLS, telemetry, signal handling and graceful shutdown, and passes a [`Context`].
 //! - [`tasks::Tasks`] runs named background tasks, each with a panic policy.
 //! - [`actor`] runs supervised actors.
-//! - [`Backoff`] spaces out retries.
+//! - [`Backoff`], [`rate_limit`] and [`cache`] are the retry delays, token buckets and LRU caches of all services.
 //! - [`health::Health`] holds named checks, which [`endpoints`] serves along with metrics and recent spans.
 //! - [`ServingArgs`] are the flags of a service that serves only those endpoints.
 //! - [`access`] delegates authentication and authorization to the API server.
@@ -21,6 +21,7 @@ pub mod access;
 pub mod actor;
 pub mod args;
 pub mod backoff;
+pub mod cache;
 mod context;
 pub mod endpoints;
 mod error;
@@ -31,6 +32,7 @@ pub mod kubeconfig;
 mod limits;
 mod memory;
 mod process;
+pub mod rate_limit;
 mod run;
 mod serving;
 mod stack;

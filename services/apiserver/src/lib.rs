@@ -11,7 +11,7 @@
 //!
 //! | module | purpose | background work |
 //! |---|---|---|
-//! | `error`, `document`, `required_kinds`, `lookup_cache`, `rate_limit`, `pod` | errors, configuration files, and small helpers | |
+//! | `error`, `document`, `required_kinds`, `pod` | errors, configuration files, and small helpers | |
 //! | `config`, `advertise`, `handshake` | flags, the advertised address, and TLS settings | |
 //! | `contract` | shared types and traits: requests, users, stored objects | |
 //! | `input` | parsing of options and bodies | |
@@ -60,12 +60,10 @@ mod flowcontrol;
 mod grpc;
 mod handshake;
 mod input;
-mod lookup_cache;
 mod openapi;
 mod outbound;
 mod pipeline;
 mod pod;
-mod rate_limit;
 mod required_kinds;
 mod rest;
 mod server;

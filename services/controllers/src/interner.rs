@@ -1,20 +1,18 @@
 //! Lets the cached Pods of one controller share their containers and tolerations, which are a quarter of their size.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Toleration;
-use parking_lot::Mutex;
+use trireme_service::cache::LookupCache;
 
 use crate::common::owner;
 use crate::slim::{Container, Pod};
 
-/// The interner is cleared when it has this many controllers, so that deleted ones do not accumulate.
+/// The maximum number of controllers, so that deleted ones do not accumulate.
 const CAPACITY: usize = 8192;
 
 /// The parts of each controller's latest Pod, by the controller's UID.
-#[derive(Default)]
-pub(crate) struct Interner(Mutex<HashMap<String, Parts>>);
+pub(crate) struct Interner(LookupCache<Parts, String>);
 
 #[derive(Clone, PartialEq)]
 struct Parts {
@@ -22,20 +20,21 @@ struct Parts {
     tolerations: Option<Arc<[Toleration]>>,
 }
 
+impl Default for Interner {
+    fn default() -> Self {
+        Self(LookupCache::new(CAPACITY))
+    }
+}
+
 impl Interner {
     /// Replaces parts of the Pod with equal ones of an earlier Pod.
     pub(crate) fn intern(&self, pod: &mut Pod) {
         let (Some(controller), Some(spec)) = (owner::controller_of(&pod.metadata), &mut pod.spec) else { return };
         let parts = Parts { containers: spec.containers.clone(), tolerations: spec.tolerations.clone() };
-        let mut latest = self.0.lock();
-        if let Some(shared) = latest.get(&controller.uid).filter(|shared| **shared == parts) {
-            Parts { containers: spec.containers, tolerations: spec.tolerations } = shared.clone();
-            return;
+        match self.0.get(&controller.uid).filter(|shared| *shared == parts) {
+            Some(shared) => Parts { containers: spec.containers, tolerations: spec.tolerations } = shared,
+            None => self.0.put_without_ttl(controller.uid.clone(), parts),
         }
-        if latest.len() >= CAPACITY {
-            latest.clear();
-        }
-        latest.insert(controller.uid.clone(), parts);
     }
 }
 

@@ -1,13 +1,12 @@
 //! Decides whether an event is created, counted, aggregated with similar ones or dropped. No I/O.
 
-use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use governor::clock::FakeRelativeClock;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ObjectReference;
-
-use crate::limit::{self, Bucket};
+use trireme_service::cache::LookupCache;
+use trireme_service::rate_limit::{ManualClock, TokenBucket};
 
 /// From this many similar events (same object, type and reason) within the interval, they are aggregated.
 const AGGREGATE_THRESHOLD: usize = 10;
@@ -54,46 +53,51 @@ pub(super) fn key(object: &ObjectReference, kind: &str, reason: &str) -> Key {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct AggregateRecord {
     texts: Vec<String>,
     last: Timestamp,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct EventRecord {
     name: String,
     count: i32,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Correlator {
-    similar: HashMap<Key, AggregateRecord>,
-    records: HashMap<(Key, String), EventRecord>,
-    buckets: HashMap<String, Bucket<FakeRelativeClock>>,
+    similar: LookupCache<AggregateRecord, Key>,
+    records: LookupCache<EventRecord, (Key, String)>,
+    buckets: LookupCache<Arc<TokenBucket<ManualClock>>, String>,
     /// The buckets' clock. It follows the events' timestamps, since events may wait in a queue.
-    clock: FakeRelativeClock,
+    clock: ManualClock,
     previous_event: Option<Timestamp>,
+}
+
+impl Default for Correlator {
+    fn default() -> Self {
+        Self {
+            similar: LookupCache::new(CACHE_SIZE),
+            records: LookupCache::new(CACHE_SIZE),
+            buckets: LookupCache::new(CACHE_SIZE),
+            clock: ManualClock::default(),
+            previous_event: None,
+        }
+    }
 }
 
 impl Correlator {
     /// Correlates an event. Returns `None` if it is dropped.
     pub(super) fn correlate(&mut self, key: &Key, text: &str, now: Timestamp) -> Option<Correlation> {
-        self.clear_full_caches();
-        let similar = self
-            .similar
-            .entry(key.clone())
-            .and_modify(|s| {
-                if now.as_second() - s.last.as_second() > AGGREGATE_INTERVAL_SECONDS {
-                    s.texts.clear();
-                }
-                s.last = now;
-            })
-            .or_insert_with(|| AggregateRecord { texts: Vec::new(), last: now });
-        if !similar.texts.iter().any(|t| t == text) && similar.texts.len() < AGGREGATE_THRESHOLD {
-            similar.texts.push(text.to_owned());
+        let is_recent =
+            |similar: &AggregateRecord| now.as_second() - similar.last.as_second() <= AGGREGATE_INTERVAL_SECONDS;
+        let mut texts = self.similar.get(key).filter(is_recent).map(|similar| similar.texts).unwrap_or_default();
+        if !texts.iter().any(|t| t == text) && texts.len() < AGGREGATE_THRESHOLD {
+            texts.push(text.to_owned());
         }
-        let merged = similar.texts.len() >= AGGREGATE_THRESHOLD;
+        let merged = texts.len() >= AGGREGATE_THRESHOLD;
+        self.similar.put_without_ttl(key.clone(), AggregateRecord { texts, last: now });
         let (text, dedup_text) = if merged {
             (format!("(combined from similar events): {text}"), String::new())
         } else {
@@ -104,8 +108,8 @@ impl Correlator {
         }
         let existing = self.records.get(&(key.clone(), dedup_text.clone()));
         Some(Correlation {
-            name: existing.map(|c| c.name.clone()),
-            count: existing.map_or(1, |c| c.count.saturating_add(1)),
+            count: existing.as_ref().map_or(1, |record| record.count.saturating_add(1)),
+            name: existing.map(|record| record.name),
             text,
             dedup_text,
         })
@@ -113,29 +117,19 @@ impl Correlator {
 
     /// Records the name of the Event that was written.
     pub(super) fn record_written(&mut self, key: &Key, correlation: &Correlation, name: String) {
-        self.records
-            .insert((key.clone(), correlation.dedup_text.clone()), EventRecord { name, count: correlation.count });
+        self.records.put_without_ttl(
+            (key.clone(), correlation.dedup_text.clone()),
+            EventRecord { name, count: correlation.count },
+        );
     }
 
     fn take_token(&mut self, object: &str, now: Timestamp) -> bool {
         if let Some(previous) = self.previous_event.replace(now) {
             self.clock.advance(Duration::try_from(now.duration_since(previous)).unwrap_or_default());
         }
-        let new_bucket = || limit::bucket(REFILL_INTERVAL, BURST, self.clock.clone());
-        self.buckets.entry(object.to_owned()).or_insert_with(new_bucket).check().is_ok()
-    }
-
-    /// The caches are only an optimization, so they are cleared when full.
-    fn clear_full_caches(&mut self) {
-        if self.similar.len() > CACHE_SIZE {
-            self.similar.clear();
-        }
-        if self.records.len() > CACHE_SIZE {
-            self.records.clear();
-        }
-        if self.buckets.len() > CACHE_SIZE {
-            self.buckets.clear();
-        }
+        let rate = REFILL_INTERVAL.as_secs_f64().recip();
+        let new_bucket = || Arc::new(TokenBucket::with_clock(rate, BURST, self.clock.clone()));
+        self.buckets.get_or_insert_with(object.to_owned(), new_bucket).try_take()
     }
 }
 
@@ -174,6 +168,17 @@ mod tests {
         let next = correlator.correlate(&pod(), "x10", at(10)).unwrap();
         assert_eq!((next.name.as_deref(), next.count), (Some("a.9"), 2));
         assert_eq!(correlator.correlate(&pod(), "y", at(2000)).unwrap().text, "y");
+    }
+
+    #[test]
+    fn a_noisy_object_stays_rate_limited_among_many_others() {
+        let mut correlator = Correlator::default();
+        let allowed = (0..2 * CACHE_SIZE).filter(|other| {
+            let object = ObjectReference { name: Some(other.to_string()), ..ObjectReference::default() };
+            correlator.correlate(&key(&object, "Normal", "Created"), "x", at(0));
+            correlator.correlate(&pod(), "x", at(0)).is_some()
+        });
+        assert_eq!(allowed.count(), 25);
     }
 
     #[test]

@@ -9,6 +9,8 @@ mod correlate;
 mod name;
 mod series;
 
+use std::sync::LazyLock;
+
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Event, EventSource, ObjectReference};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
@@ -59,7 +61,7 @@ impl EventRecorder {
                 component: Some(component.to_owned()),
                 host: Some(host.to_owned()).filter(|h| !h.is_empty()),
             },
-            correlator: Correlator::default(),
+            correlator: LazyLock::new(Correlator::default),
         };
         tasks.spawn("events", writer.run(receiver));
         Self { sender, clock: clock.clone() }
@@ -90,7 +92,8 @@ impl EventRecorder {
 struct Writer {
     client: Client,
     source: EventSource,
-    correlator: Correlator,
+    /// Most recorders never record an event, and so never allocate its caches.
+    correlator: LazyLock<Correlator>,
 }
 
 impl Writer {

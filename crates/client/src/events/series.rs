@@ -131,12 +131,15 @@ impl RecentSeries {
     /// Returns the event if it must be written: its first occurrence, and the start of a series. Later ones are only
     /// counted.
     fn observe(&mut self, event: Event, now: Timestamp) -> Option<Event> {
-        if self.0.len() > CACHE_SIZE {
-            self.0.clear();
-        }
         let key = series_key(&event);
         let Some(existing) = self.0.get_mut(&key) else {
-            self.0.insert(key, event.clone());
+            if self.0.len() >= CACHE_SIZE {
+                // A series has a count that is not written yet, so only single events can be forgotten.
+                self.0.retain(|_, event| event.series.is_some());
+            }
+            if self.0.len() < CACHE_SIZE {
+                self.0.insert(key, event.clone());
+            }
             return Some(event);
         };
         let count = existing.series.as_ref().map(|series| series.count);
@@ -253,6 +256,22 @@ mod tests {
             note: Some(note.into()),
             ..Event::default()
         }
+    }
+
+    #[test]
+    fn a_full_cache_keeps_the_counts_of_series() {
+        let mut recent = RecentSeries::default();
+        for _ in 0..5 {
+            recent.observe(event("x", "repeated"), at(0));
+        }
+        for pod in 0..=CACHE_SIZE {
+            assert!(recent.observe(event("x", &pod.to_string()), at(0)).is_some());
+        }
+        assert!(recent.0.len() <= CACHE_SIZE);
+        assert_eq!(
+            recent.series().iter().filter_map(|event| Some(event.series.as_ref()?.count)).collect::<Vec<_>>(),
+            [5]
+        );
     }
 
     #[test]

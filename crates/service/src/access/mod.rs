@@ -1,21 +1,19 @@
 //! Delegated authentication and authorization for a component's own port.
 //!
 //! [`Access`] sends reviews to the API server and caches the results. [`Guard`] applies them to the
-//! [endpoints](crate::pages).
+//! [endpoints](crate::endpoints).
 
 mod args;
 mod guard;
 mod headers;
 
-use std::collections::{BTreeMap, HashMap};
-use std::hash::Hash;
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 
+use crate::cache::{LookupCache, digest};
 use crate::tls::Peer;
 
 pub use args::DelegationArgs;
@@ -96,13 +94,12 @@ pub struct Access {
     tokens: Option<Arc<dyn Reviews>>,
     authorizer: Option<Arc<dyn Reviews>>,
     ttls: CacheTtls,
-    cache: Arc<Mutex<ReviewCache>>,
+    cache: Arc<ReviewCache>,
 }
 
-#[derive(Default)]
 struct ReviewCache {
-    tokens: HashMap<[u8; 32], (Instant, Option<Caller>)>,
-    decisions: HashMap<(Caller, RequestAttributes), (Instant, bool)>,
+    tokens: LookupCache<Option<Caller>>,
+    decisions: LookupCache<bool, (Caller, RequestAttributes)>,
 }
 
 // === impl Caller ===
@@ -164,7 +161,9 @@ impl Access {
     /// every request is denied.
     #[must_use]
     pub fn new(tokens: Option<Arc<dyn Reviews>>, authorizer: Option<Arc<dyn Reviews>>, ttls: CacheTtls) -> Self {
-        Self { tokens, authorizer, ttls, cache: Arc::default() }
+        let cache =
+            ReviewCache { tokens: LookupCache::new(CACHE_CAPACITY), decisions: LookupCache::new(CACHE_CAPACITY) };
+        Self { tokens, authorizer, ttls, cache: Arc::new(cache) }
     }
 
     /// Authenticates a token. Returns `None` if it is invalid.
@@ -173,13 +172,12 @@ impl Access {
     /// The review failed.
     pub async fn caller(&self, token: &str) -> Result<Option<Caller>, String> {
         let Some(tokens) = &self.tokens else { return Ok(None) };
-        let key: [u8; 32] = Sha256::digest(token).into();
-        let cached = self.cache.lock().tokens.get(&key).filter(|(at, _)| at.elapsed() < self.ttls.token).cloned();
-        if let Some((_, cached)) = cached {
+        let key = digest(token);
+        if let Some(cached) = self.cache.tokens.get(&key) {
             return Ok(cached);
         }
         let caller = with_timeout(tokens.caller(token)).await?.map(Caller::authenticated);
-        insert_cached(&mut self.cache.lock().tokens, key, caller.clone());
+        self.cache.tokens.put(key, caller.clone(), self.ttls.token);
         Ok(caller)
     }
 
@@ -190,15 +188,12 @@ impl Access {
     pub async fn allows(&self, caller: &Caller, attributes: &RequestAttributes) -> Result<bool, String> {
         let Some(authorizer) = &self.authorizer else { return Ok(false) };
         let key = (caller.clone(), attributes.clone());
-        let ttl = |allowed: bool| if allowed { self.ttls.allowed } else { self.ttls.denied };
-        let cached =
-            self.cache.lock().decisions.get(&key).filter(|(at, allowed)| at.elapsed() < ttl(*allowed)).copied();
-        if let Some((_, allowed)) = cached {
+        if let Some(allowed) = self.cache.decisions.get(&key) {
             return Ok(allowed);
         }
         let allowed = with_timeout(authorizer.allows(caller, attributes)).await?;
         if attributes.is_cacheable() {
-            insert_cached(&mut self.cache.lock().decisions, key, allowed);
+            self.cache.decisions.put(key, allowed, if allowed { self.ttls.allowed } else { self.ttls.denied });
         }
         Ok(allowed)
     }
@@ -212,13 +207,6 @@ impl Access {
 async fn with_timeout<T>(review: ReviewFuture<'_, T>) -> Result<T, String> {
     let timed_out = |_| Err(format!("the API server did not respond within {REVIEW_TIMEOUT:?}"));
     tokio::time::timeout(REVIEW_TIMEOUT, review).await.unwrap_or_else(timed_out)
-}
-
-fn insert_cached<K: Eq + Hash, V>(cache: &mut HashMap<K, (Instant, V)>, key: K, value: V) {
-    if cache.len() >= CACHE_CAPACITY {
-        cache.clear();
-    }
-    cache.insert(key, (Instant::now(), value));
 }
 
 // === Deprecated aliases ===
@@ -266,6 +254,7 @@ mod tests {
 
     impl Reviews for CountingReviews {
         fn caller<'a>(&'a self, _token: &'a str) -> ReviewFuture<'a, Option<Caller>> {
+            self.0.fetch_add(1, Ordering::Relaxed);
             Box::pin(async { Ok(None) })
         }
 
@@ -273,6 +262,17 @@ mod tests {
             self.0.fetch_add(1, Ordering::Relaxed);
             Box::pin(async { Ok(true) })
         }
+    }
+
+    #[tokio::test]
+    async fn a_token_in_use_stays_cached_among_many_others() {
+        let (api, ttl) = (Arc::new(CountingReviews::default()), Duration::from_secs(600));
+        let access = Access::new(Some(api.clone()), None, CacheTtls { token: ttl, allowed: ttl, denied: ttl });
+        for other in 0..2 * CACHE_CAPACITY {
+            access.caller("in-use").await.unwrap();
+            access.caller(&other.to_string()).await.unwrap();
+        }
+        assert_eq!(api.0.load(Ordering::Relaxed), 1 + 2 * CACHE_CAPACITY);
     }
 
     #[tokio::test]

@@ -12,9 +12,9 @@ use trireme_machinery::path::Path;
 use trireme_machinery::status::{Reason, Status};
 
 use super::{Attributes, Operation, Plugin, configuration};
-use crate::lookup_cache::{LookupCache, digest};
 use crate::pod::text;
-use crate::rate_limit::TokenBucket;
+use trireme_service::cache::{LookupCache, digest};
+use trireme_service::rate_limit::TokenBucket;
 
 const VERSION: &str = "eventratelimit.admission.k8s.io/v1alpha1";
 /// The default number of keys that a limit tracks.

@@ -13,9 +13,9 @@ use trireme_machinery::status::Status;
 use trireme_machinery::{duration, tree};
 
 use super::{Attributes, Operation, Plugin};
-use crate::lookup_cache::{Digest, LookupCache, digest};
 use crate::pod::{items, text};
 use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
+use trireme_service::cache::{Digest, LookupCache, digest};
 
 /// The prefix of audit annotation keys.
 const ANNOTATION_PREFIX: &str = "imagepolicywebhook.image-policy.k8s.io/";

@@ -22,7 +22,7 @@ use super::node::NodeAuthorizer;
 use super::rbac::{PolicyRule, Rbac};
 use super::webhook::{ReviewRequest, Webhook};
 use crate::contract::{Context, UserInfo};
-use crate::lookup_cache::Digest;
+use trireme_service::cache::Digest;
 
 /// An authorizer.
 pub(crate) enum Mode {

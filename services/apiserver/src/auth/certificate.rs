@@ -21,7 +21,7 @@ use trireme_service::tls::{Peer, Reloading};
 
 use crate::contract::UserInfo;
 use crate::contract::user::extra;
-use crate::lookup_cache::LookupCache;
+use trireme_service::cache::LookupCache;
 
 /// The number of verified chains to cache, which exceeds the node count of a large cluster.
 const MAX_CACHED: usize = 16_384;

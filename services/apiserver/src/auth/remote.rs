@@ -13,7 +13,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, timeout};
 
 use crate::contract::Authenticated;
-use crate::lookup_cache::{Digest, LookupCache};
+use trireme_service::cache::{Digest, LookupCache};
 
 /// The timeout for a remote authenticator.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -15,8 +15,8 @@ use trireme_machinery::path::Path;
 use super::attributes::{Attributes, Decision, Verdict};
 use super::configuration::WebhookConfiguration;
 use crate::contract::UserInfo;
-use crate::lookup_cache::{Digest, LookupCache, digest};
 use crate::webhooks::{Clients, RemoteWebhook, RetryPolicy, review_status};
+use trireme_service::cache::{Digest, LookupCache, digest};
 
 pub(super) use conditions::Conditions;
 use review::Version;

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::keys::{SigningKey, VerifyingKey};
-use super::ring_provider;
+use trireme_pki::jwt_provider;
 
 #[derive(Deserialize)]
 struct Header {
@@ -24,7 +24,7 @@ struct Header {
 
 /// Signs claims.
 pub(crate) fn encode(claims: &impl Serialize, key: &SigningKey) -> Result<String, String> {
-    ring_provider::install();
+    jwt_provider::install();
     let public = key.verifying();
     let mut header = jsonwebtoken::Header::new(public.algorithm.into());
     // Upstream's tokens have no type.
@@ -89,7 +89,7 @@ pub(crate) fn decode<T: DeserializeOwned>(token: &str, keys: &[VerifyingKey]) ->
 
 /// Whether `signature`, in base64, is a valid signature of `message` by `key`.
 pub(crate) fn verify(algorithm: &str, message: &str, signature: &str, key: &DecodingKey) -> bool {
-    ring_provider::install();
+    jwt_provider::install();
     let Ok(algorithm) = algorithm.parse() else { return false };
     jsonwebtoken::crypto::verify(signature, message.as_bytes(), key, algorithm).unwrap_or(false)
 }
@@ -137,7 +137,7 @@ mod tests {
         let token_with_crit = |crit: Value| {
             let header = json!({"alg": key.verifying().algorithm.name(), "crit": crit}).to_string();
             let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode("{}"));
-            ring_provider::install();
+            jwt_provider::install();
             let signature =
                 jsonwebtoken::crypto::sign(message.as_bytes(), key.private(), jsonwebtoken::Algorithm::ES256);
             format!("{message}.{}", signature.unwrap())

@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use x509_parser::prelude::{FromDer, SubjectPublicKeyInfo};
 use x509_parser::public_key::{PublicKey, RSAPublicKey};
 
-use super::ring_provider::KeyPair;
+use trireme_pki::jwt_provider::KeyPair;
 
 /// `SubjectPublicKeyInfo` of a P-256 key, up to the point.
 const P256_SPKI_PREFIX: &[u8] = &[

@@ -11,7 +11,6 @@ pub(crate) mod jwt;
 pub(crate) mod keys;
 mod legacy;
 pub(crate) mod publish;
-mod ring_provider;
 pub(crate) mod verify;
 
 pub(crate) use issue::Issuer;

@@ -14,7 +14,7 @@ use super::legacy::{self, LegacyClaims};
 use crate::contract::credentials::INVALID_TOKEN;
 use crate::contract::user::{extra, quoted_list, service_account_groups, service_account_name};
 use crate::contract::{Authenticated, Reader, UserInfo};
-use crate::lookup_cache::LookupCache;
+use trireme_service::cache::LookupCache;
 
 /// The allowed clock skew, and how long a token stays valid while its object is being deleted.
 const LEEWAY_SECONDS: i64 = 60;

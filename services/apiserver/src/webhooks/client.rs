@@ -19,9 +19,9 @@ use trireme_telemetry::Hop;
 use super::identity::ClientCredentials;
 use super::{Identities, Target, errors};
 use crate::contract::Reader;
-use crate::lookup_cache::LookupCache;
 use crate::outbound::dial::authority;
 use crate::outbound::trust;
+use trireme_service::cache::LookupCache;
 
 /// The default webhook timeout.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);

@@ -1,16 +1,14 @@
 //! Signs the non-expiring tokens of `kubernetes.io/service-account-token` Secrets.
 
 use anyhow::{Context as _, anyhow};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, RSA_PKCS1_SHA256, RsaKeyPair};
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use rustls_pki_types::pem::{PemObject as _, SectionKind};
-use serde_json::{Value, json};
+use serde_json::Value;
+use trireme_pki::jwt_provider::{self, KeyPair};
 
-pub(crate) enum Signer {
-    Ecdsa(EcdsaKeyPair),
-    Rsa(RsaKeyPair),
+pub(crate) struct Signer {
+    algorithm: Algorithm,
+    key: EncodingKey,
 }
 
 impl Signer {
@@ -19,49 +17,44 @@ impl Signer {
         let mut sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(pem).map_while(Result::ok);
         let key = sections.find_map(|(kind, der)| trireme_pki::private_key(kind, &der));
         let key = key.context("the file contains no PEM-encoded private key")?;
-        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &key, &SystemRandom::new())
-            .map(Self::Ecdsa)
-            .or_else(|_| RsaKeyPair::from_pkcs8(&key).map(Self::Rsa))
-            .map_err(|error| anyhow!("the private key is neither a P-256 nor an RSA key: {error}"))
+        match KeyPair::from_pkcs8(&key) {
+            Ok(KeyPair::Es256(_)) => Ok(Self { algorithm: Algorithm::ES256, key: EncodingKey::from_ec_der(&key) }),
+            Ok(KeyPair::Rs256(_)) => Ok(Self { algorithm: Algorithm::RS256, key: EncodingKey::from_rsa_der(&key) }),
+            Err(error) => Err(anyhow!("the private key is neither a P-256 nor an RSA key: {error}")),
+        }
     }
 
     /// A JWT with these claims.
-    pub(super) fn sign(&self, claims: &Value) -> Result<String, ring::error::Unspecified> {
-        let algorithm = match self {
-            Self::Ecdsa(_) => "ES256",
-            Self::Rsa(_) => "RS256",
-        };
-        let message =
-            [&json!({"alg": algorithm}), claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
-        let rng = SystemRandom::new();
-        let signature = match self {
-            Self::Ecdsa(key) => key.sign(&rng, message.as_bytes())?.as_ref().to_vec(),
-            Self::Rsa(key) => {
-                let mut signature = vec![0; key.public().modulus_len()];
-                key.sign(&RSA_PKCS1_SHA256, &rng, message.as_bytes(), &mut signature)?;
-                signature
-            }
-        };
-        Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
+    pub(super) fn sign(&self, claims: &Value) -> jsonwebtoken::errors::Result<String> {
+        jwt_provider::install();
+        let mut header = Header::new(self.algorithm);
+        // Upstream's tokens have no type.
+        header.typ = None;
+        jsonwebtoken::encode(&header, claims, &self.key)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use base64::engine::general_purpose::STANDARD;
-    use ring::signature::{ECDSA_P256_SHA256_FIXED, KeyPair as _, UnparsedPublicKey};
+    use base64::Engine as _;
+    use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+    use ring::rand::SystemRandom;
+    use ring::signature::{
+        ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _, UnparsedPublicKey,
+    };
+    use serde_json::json;
 
     use super::*;
 
     #[test]
     fn a_token_verifies_with_the_public_key() {
         let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new()).unwrap();
-        let pem = format!("-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n", STANDARD.encode(key));
+        let pem = format!("-----BEGIN PRIVATE KEY-----\n{}\n-----END PRIVATE KEY-----\n", STANDARD.encode(&key));
         let signer = Signer::from_pem(pem.as_bytes()).unwrap();
         let token = signer.sign(&json!({"sub": "x"})).unwrap();
         let (message, signature) = token.rsplit_once('.').unwrap();
         assert_eq!(message, "eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJ4In0");
-        let Signer::Ecdsa(pair) = signer else { panic!("not an ECDSA key") };
+        let Ok(KeyPair::Es256(pair)) = KeyPair::from_pkcs8(key.as_ref()) else { panic!("not an ECDSA key") };
         let public = UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, pair.public_key());
         public.verify(message.as_bytes(), &URL_SAFE_NO_PAD.decode(signature).unwrap()).unwrap();
     }

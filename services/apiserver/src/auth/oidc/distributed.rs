@@ -9,7 +9,7 @@ use trireme_machinery::go::quote;
 use super::https_client::HttpsClient;
 use super::provider::{Provider, TokenRequirements, issuer_of};
 use super::rules::Claims;
-use crate::lookup_cache::{LookupCache, digest};
+use trireme_service::cache::{LookupCache, digest};
 
 /// The maximum number of claim sources whose keys are cached.
 const MAX_ISSUERS: usize = 1024;

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::queue::Queue;
 use crate::config::{AuditMode, BackendOptions};
-use crate::rate_limit::TokenBucket;
+use trireme_service::rate_limit::TokenBucket;
 
 /// The maximum number of events written at once, and the queue capacity when requests block on their events.
 const MAX_BATCH: usize = 4096;

@@ -7,7 +7,7 @@ use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::backend::Item;
-use crate::rate_limit::TokenBucket;
+use trireme_service::rate_limit::TokenBucket;
 
 /// The receiving side of a [`Backend`](super::backend::Backend).
 pub(super) struct Queue {

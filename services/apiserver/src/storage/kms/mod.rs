@@ -24,8 +24,8 @@ use trireme_proto::kms::v2::{DecryptRequest, EncryptRequest, StatusRequest};
 use uuid::Uuid;
 
 use crate::error::ValueError;
-use crate::lookup_cache::LookupCache;
 use envelope::{DekSource, SEED_LEN, Secret};
+use trireme_service::cache::LookupCache;
 
 /// The polling intervals for a healthy and an unhealthy plugin.
 const HEALTHY_INTERVAL: Duration = Duration::from_secs(20);

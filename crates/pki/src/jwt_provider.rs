@@ -16,18 +16,25 @@ static PROVIDER: CryptoProvider =
     CryptoProvider { signer_factory: signer, verifier_factory: verifier, key_utils: KeyUtils::new_unimplemented() };
 
 /// Makes `jsonwebtoken` use `ring`. Call it before signing or verifying; repeated calls do nothing.
-pub(super) fn install() {
+pub fn install() {
     let _ = PROVIDER.install_default();
 }
 
 /// A private key.
-pub(super) enum KeyPair {
+#[derive(Debug)]
+pub enum KeyPair {
+    /// A P-256 key.
     Es256(EcdsaKeyPair),
+    /// An RSA key.
     Rs256(RsaKeyPair),
 }
 
 impl KeyPair {
-    pub(super) fn from_pkcs8(der: &[u8]) -> std::result::Result<Self, ring::error::KeyRejected> {
+    /// Parses a key.
+    ///
+    /// # Errors
+    /// It is neither a P-256 nor an RSA key.
+    pub fn from_pkcs8(der: &[u8]) -> std::result::Result<Self, ring::error::KeyRejected> {
         let ecdsa = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new());
         ecdsa.map(Self::Es256).or_else(|_| RsaKeyPair::from_pkcs8(der).map(Self::Rs256))
     }

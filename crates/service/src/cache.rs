@@ -1,4 +1,4 @@
-//! A bounded cache of lookup results.
+//! A bounded LRU cache with a TTL per entry, on moka.
 
 use std::any::Any;
 use std::hash::Hash;
@@ -12,10 +12,10 @@ use moka::sync::Cache;
 use sha2::{Digest as _, Sha256};
 
 /// A fixed-size digest of a key whose length the client controls.
-pub(crate) type Digest = [u8; 32];
+pub type Digest = [u8; 32];
 
 /// Caches lookup results by key. When it is full, the least recently used entry is evicted.
-pub(crate) struct LookupCache<T, K = Digest> {
+pub struct LookupCache<T, K = Digest> {
     entries: Cache<K, Entry>,
     values: PhantomData<fn() -> T>,
 }
@@ -43,30 +43,30 @@ where
 {
     /// Creates a cache for at most `capacity` entries.
     #[must_use]
-    pub(crate) fn new(capacity: usize) -> Self {
+    pub fn new(capacity: usize) -> Self {
         let builder = Cache::builder().max_capacity(capacity as u64).eviction_policy(EvictionPolicy::lru());
         Self { entries: builder.expire_after(EntryTtl).build(), values: PhantomData }
     }
 
     /// Returns the cached value for a key, unless it has expired.
-    pub(crate) fn get(&self, key: &K) -> Option<T> {
+    pub fn get(&self, key: &K) -> Option<T> {
         self.entries.get(key)?.value.downcast_ref::<T>().cloned()
     }
 
     /// Caches a value for `ttl`. A zero TTL caches nothing.
-    pub(crate) fn put(&self, key: K, value: T, ttl: Duration) {
+    pub fn put(&self, key: K, value: T, ttl: Duration) {
         if !ttl.is_zero() {
             self.insert(key, value, Some(ttl.min(MAX_TTL)));
         }
     }
 
     /// Caches a value that never expires.
-    pub(crate) fn put_without_ttl(&self, key: K, value: T) {
+    pub fn put_without_ttl(&self, key: K, value: T) {
         self.insert(key, value, None);
     }
 
     /// Returns the cached value, or else caches a new one without a TTL. Concurrent callers get the same one.
-    pub(crate) fn get_or_insert_with(&self, key: K, create: impl FnOnce() -> T) -> T {
+    pub fn get_or_insert_with(&self, key: K, create: impl FnOnce() -> T) -> T {
         if let Some(cached) = self.get(&key) {
             return cached;
         }
@@ -83,9 +83,16 @@ where
     }
 
     /// The number of entries.
-    #[cfg(test)]
-    pub(crate) fn count(&self) -> usize {
+    #[must_use]
+    pub fn count(&self) -> usize {
         self.entries.iter().count()
+    }
+}
+
+impl<T, K> std::fmt::Debug for LookupCache<T, K> {
+    /// Omits the entries, which may be credentials.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LookupCache").finish_non_exhaustive()
     }
 }
 
@@ -100,7 +107,8 @@ impl<K> Expiry<K, Entry> for EntryTtl {
 }
 
 /// Returns the digest of a key.
-pub(crate) fn digest(key: &str) -> Digest {
+#[must_use]
+pub fn digest(key: &str) -> Digest {
     Sha256::digest(key).into()
 }
 
