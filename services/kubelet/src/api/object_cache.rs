@@ -1,46 +1,44 @@
 //! Watches single objects that Pods refer to, since a node may not list all Secrets.
 //!
-//! One task owns the informers. An object is watched from its first use until it has been unused for a few minutes. A
-//! Pod's worker uses it at least once a minute.
+//! An actor owns the informers. An object is watched from its first use until it has been unused for a few minutes. A
+//! Pod's worker uses it at least once a minute, so after a panic the informers are started again on demand.
 
 use crate::error::{Error, Result};
+use actix::{Actor, AsyncContext as _, Context, Handler, Message, MessageResult};
 use std::collections::HashMap;
+use std::marker::PhantomData;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::sync::{mpsc, oneshot};
-use tokio::time::Instant;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
 use trireme_client::{Client, Informer, ObjectKey, Tasks, TypedResource};
+use trireme_service::actor::{self, Address, Limits};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long the first list of an object may take.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 
-struct Lookup<K> {
-    key: ObjectKey,
-    reply: oneshot::Sender<Informer<K>>,
-}
-
 /// A watch-based cache of objects of one kind, looked up by name.
 #[derive(Clone)]
-pub(super) struct ObjectCache<K> {
-    lookups: mpsc::Sender<Lookup<K>>,
+pub(super) struct ObjectCache<K: TypedResource> {
+    manager: Address<InformerManager<K>>,
     kind: &'static str,
 }
 
 impl<K: TypedResource> ObjectCache<K> {
     pub(super) fn start(client: &Client, tasks: &Tasks, kind: &'static str) -> Self {
-        let (lookups, receiver) = mpsc::channel(64);
-        let manager = InformerManager { client: client.clone(), tasks: tasks.clone(), informers: HashMap::new() };
-        tasks.spawn("followed objects", manager.run(receiver));
-        Self { lookups, kind }
+        let (client, tasks, runtime) = (client.clone(), tasks.clone(), Handle::current());
+        let create = move || InformerManager {
+            client: client.clone(),
+            tasks: tasks.clone(),
+            runtime: runtime.clone(),
+            informers: HashMap::new(),
+        };
+        Self { manager: actor::spawn_instance("object cache", kind, create, Limits::default()), kind }
     }
 
     pub(super) async fn get(&self, namespace: &str, name: &str) -> Result<Arc<K>> {
-        let (reply, informer) = oneshot::channel();
-        let lookup = Lookup { key: ObjectKey::new(namespace, name), reply };
-        let stopped = || Error::Api(format!("{} cache: the kubelet is shutting down", self.kind));
-        self.lookups.send(lookup).await.map_err(|_| stopped())?;
-        let informer = informer.await.map_err(|_| stopped())?;
+        let informer = self.manager.send(GetInformer(ObjectKey::new(namespace, name), PhantomData)).await;
+        let informer = informer.map_err(|error| Error::Api(format!("{} cache: {error}", self.kind)))?;
         tokio::time::timeout(SYNC_TIMEOUT, informer.synced()).await.map_err(|_| {
             Error::Api(format!("failed to sync {} cache: timed out waiting for the condition", self.kind))
         })?;
@@ -52,26 +50,35 @@ impl<K: TypedResource> ObjectCache<K> {
 struct InformerManager<K> {
     client: Client,
     tasks: Tasks,
+    /// The service's runtime, on which the informers make their requests.
+    runtime: Handle,
+    /// Each object's informer, and when it was last used.
     informers: HashMap<ObjectKey, (Informer<K>, Instant)>,
 }
 
-impl<K: TypedResource> InformerManager<K> {
-    async fn run(mut self, mut lookups: mpsc::Receiver<Lookup<K>>) {
-        let mut sweep = tokio::time::interval(IDLE_TIMEOUT / 5);
-        loop {
-            tokio::select! {
-                lookup = lookups.recv() => {
-                    let Some(Lookup { key, reply }) = lookup else { return };
-                    // The caller may have been cancelled.
-                    let _ = reply.send(self.get_or_start(key));
-                }
-                _ = sweep.tick() => self.informers.retain(|_, (_, last_used)| last_used.elapsed() < IDLE_TIMEOUT),
-            }
-        }
-    }
+/// Returns the informer of an object, starting it if necessary.
+struct GetInformer<K>(ObjectKey, PhantomData<K>);
 
-    fn get_or_start(&mut self, key: ObjectKey) -> Informer<K> {
-        let entry = self.informers.entry(key).or_insert_with_key(|key| {
+impl<K: TypedResource> Message for GetInformer<K> {
+    type Result = Informer<K>;
+}
+
+impl<K: TypedResource> Actor for InformerManager<K> {
+    type Context = Context<Self>;
+
+    fn started(&mut self, context: &mut Context<Self>) {
+        context.run_interval(IDLE_TIMEOUT / 5, |manager, _| {
+            manager.informers.retain(|_, (_, last_used)| last_used.elapsed() < IDLE_TIMEOUT);
+        });
+    }
+}
+
+impl<K: TypedResource> Handler<GetInformer<K>> for InformerManager<K> {
+    type Result = MessageResult<GetInformer<K>>;
+
+    fn handle(&mut self, GetInformer(key, _): GetInformer<K>, _: &mut Context<Self>) -> Self::Result {
+        let (informer, last_used) = self.informers.entry(key).or_insert_with_key(|key| {
+            let _runtime = self.runtime.enter();
             let informer = Informer::<K>::builder(&self.client)
                 .namespace(key.namespace.clone())
                 .fields(format!("metadata.name={}", key.name))
@@ -79,7 +86,34 @@ impl<K: TypedResource> InformerManager<K> {
                 .start(&self.tasks);
             (informer, Instant::now())
         });
-        entry.1 = Instant::now();
-        entry.0.clone()
+        *last_used = Instant::now();
+        MessageResult(informer.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use k8s_openapi::api::node::v1::RuntimeClass;
+    use serde_json::json;
+    use trireme_testkit::MockApi;
+
+    #[tokio::test]
+    async fn objects_are_served_after_a_panic() {
+        let api = MockApi::start().await.unwrap();
+        let put = |handler: &str| {
+            let class = json!({
+                "apiVersion": "node.k8s.io/v1", "kind": "RuntimeClass", "metadata": {"name": "a"}, "handler": handler,
+            });
+            api.put("runtimeclasses", class);
+        };
+        let client = Client::new(trireme_client::Config::from_kubeconfig(api.kubeconfig(), None).unwrap()).unwrap();
+        let cache = ObjectCache::<RuntimeClass>::start(&client, &Tasks::default(), "runtimeclass");
+        put("runc");
+        assert_eq!(cache.get("", "a").await.unwrap().handler, "runc");
+
+        cache.manager.inject_panic().await;
+        put("runsc");
+        assert_eq!(cache.get("", "a").await.unwrap().handler, "runsc");
     }
 }
