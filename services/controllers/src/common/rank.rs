@@ -1,6 +1,6 @@
 //! The order in which excess Pods are deleted.
 
-use std::cmp::{Ordering, Reverse};
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub(crate) fn deletion_order(mut candidates: Vec<Arc<Pod>>, related: &[Arc<Pod>]
     for pod in related.iter().filter(|p| pods::is_active(p)) {
         *pods_per_node.entry(node(pod).to_owned()).or_default() += 1;
     }
-    candidates.sort_by(|a, b| compare(a, b, &pods_per_node, now));
+    candidates.sort_by_cached_key(|pod| rank(pod, &pods_per_node, now));
     candidates
 }
 
@@ -27,34 +27,27 @@ fn node(pod: &Pod) -> &str {
     pod.spec.as_ref().and_then(|s| s.node_name.as_deref()).unwrap_or_default()
 }
 
-fn compare(a: &Pod, b: &Pod, pods_per_node: &HashMap<String, usize>, now: Timestamp) -> Ordering {
-    let colocated = |pod: &Pod| Reverse(pods_per_node.get(node(pod)).copied().unwrap_or(0));
-    // Unscheduled, not started, not ready, low deletion cost, on a crowded node.
-    (!node(a).is_empty())
-        .cmp(&!node(b).is_empty())
-        .then_with(|| phase_rank(a).cmp(&phase_rank(b)))
-        .then_with(|| pods::is_ready(a).cmp(&pods::is_ready(b)))
-        .then_with(|| cost(a).cmp(&cost(b)))
-        .then_with(|| colocated(a).cmp(&colocated(b)))
-        // Ready for less time, restarted more often, younger.
-        .then_with(|| match (pods::ready_since(a), pods::ready_since(b)) {
-            (Some(x), Some(y)) if x != y => by_age(a, b, x, y, now),
-            _ => Ordering::Equal,
-        })
-        .then_with(|| restarts(b).cmp(&restarts(a)))
-        .then_with(|| match (creation_time(a), creation_time(b)) {
-            (Some(x), Some(y)) if x != y => by_age(a, b, x, y, now),
-            (x, y) => x.is_some().cmp(&y.is_some()),
-        })
+/// The sort key: Pods with a lower one are deleted first.
+///
+/// These are upstream's criteria. Its comparison is not transitive, though, on which Rust's sort may panic:
+/// it goes by UID as soon as two different times are in the same bucket. Here the UID only breaks the last tie.
+fn rank(pod: &Pod, pods_per_node: &HashMap<String, usize>, now: Timestamp) -> impl Ord + use<> {
+    let is_scheduled = !node(pod).is_empty();
+    let colocated = pods_per_node.get(node(pod)).copied().unwrap_or(0);
+    (
+        (is_scheduled, phase_rank(pod), pods::is_ready(pod)),
+        cost(pod),
+        Reverse(colocated),
+        pods::ready_since(pod).map(|since| age_bucket(since, now)),
+        Reverse(restarts(pod)),
+        creation_time(pod).map(|created| age_bucket(created, now)),
+        pod.uid().to_owned(),
+    )
 }
 
-/// Ages are compared by powers of two, and ties by UID, so that the youngest is not always deleted.
-fn by_age(a: &Pod, b: &Pod, x: Timestamp, y: Timestamp, now: Timestamp) -> Ordering {
-    let rank = |at: Timestamp| {
-        let age = now.as_nanosecond() - at.as_nanosecond();
-        if age > 0 { i64::from(age.ilog2()) } else { -1 }
-    };
-    rank(x).cmp(&rank(y)).then_with(|| a.uid().cmp(b.uid()))
+/// Ages are compared by powers of two, so that the youngest Pod is not always the one that is deleted.
+fn age_bucket(since: Timestamp, now: Timestamp) -> Option<u32> {
+    (now.as_nanosecond() - since.as_nanosecond()).checked_ilog2()
 }
 
 fn phase_rank(pod: &Pod) -> u8 {
@@ -135,6 +128,23 @@ mod tests {
         assert_eq!(deleted_first(good(), pod("shaky", "n", "Running", READY, json!({"restarts": 4}))), "shaky");
         let young = json!({"created": "2026-01-01T11:58:00Z"});
         assert_eq!(deleted_first(good(), pod("young", "n", "Running", READY, young)), "young");
+    }
+
+    #[test]
+    fn the_order_of_many_pods_with_similar_times_is_consistent() {
+        let mut pods: Vec<_> = (0..500_u32)
+            .map(|n| {
+                let ready_since = format!("2026-01-01T11:30:{:02}Z", n % 7);
+                let uid = n.wrapping_mul(2_654_435_761).to_string();
+                pod(&uid, "n", "Running", Some(&ready_since), json!({"restarts": n % 3}))
+            })
+            .collect();
+        let uids = |pods: &[Arc<Pod>]| -> Vec<String> {
+            deletion_order(pods.to_vec(), &[], now()).iter().map(|pod| pod.uid().to_owned()).collect()
+        };
+        let forward = uids(&pods);
+        pods.reverse();
+        assert_eq!(uids(&pods), forward);
     }
 
     #[test]
