@@ -239,19 +239,24 @@ fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
     }
 
     let (mut deletable, mut candidates, mut new_nodes) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut unavailable_count, mut surging) = (0, 0);
+    // The available old Pods on nodes where no new one may run.
+    let mut irreplaceable = Vec::new();
+    let (mut unavailable_count, mut surging, mut serving_nodes) = (0, 0, 0_usize);
     for (name, found) in &nodes {
         let (new, old): (Vec<_>, Vec<_>) =
             found.iter().filter(|p| !p.is_deleting()).partition(|p| is_updated(set, p, observed.hash));
+        let is_eligible = eligible.get(name) == Some(&true);
+        serving_nodes += usize::from(old.first().or(new.first()).is_some_and(|pod| available(pod)));
         match (new.as_slice(), old.as_slice()) {
             ([], [old]) if !available(old) => {
                 unavailable_count += 1;
-                if surge > 0 && eligible.get(name) == Some(&true) {
+                if surge > 0 && is_eligible {
                     plan.create.push(name.clone());
                 } else {
                     deletable.push((*old).clone());
                 }
             }
+            ([], [old]) if surge > 0 && !is_eligible => irreplaceable.push((*old).clone()),
             ([], [old]) => {
                 candidates.push((*old).clone());
                 new_nodes.push(name.clone());
@@ -273,6 +278,7 @@ fn rolling_update(observed: &Observed<'_>, plan: &mut Plan) {
     plan.delete.extend(deletable);
     if surge > 0 {
         plan.create.extend(new_nodes.into_iter().take(surge.saturating_sub(surging)));
+        plan.delete.extend(irreplaceable.into_iter().take(serving_nodes.saturating_sub(desired)));
     } else {
         plan.delete.extend(candidates.into_iter().take(unavailable.saturating_sub(unavailable_count)));
     }
@@ -438,6 +444,17 @@ mod tests {
         assert_eq!(run(&surging, &nodes, &old), (names(&["a"]), vec![]));
         let both = [old[0].clone(), old[1].clone(), pod("a2", "a", "new", "Running")];
         assert_eq!(run(&surging, &nodes, &both).1, names(&["a"]));
+    }
+
+    // Expected: upstream's `rollingUpdate`, which deletes such a Pod only while more than the desired number are available.
+    #[test]
+    fn a_surge_skips_a_node_that_became_tainted() {
+        let surging = set(json!({"type": "RollingUpdate", "rollingUpdate": {"maxSurge": 1, "maxUnavailable": 0}}));
+        let nodes = [node("a", "ssd", json!([{"key": "x", "effect": "NoSchedule"}])), node("b", "ssd", json!([]))];
+        let old = ["a", "b"].map(|n| pod(n, n, "old", "Running"));
+        assert_eq!(run(&surging, &nodes, &old), (names(&["b"]), names(&["a"])));
+        let only_a_serves = [old[0].clone(), pod("b2", "b", "new", "Pending")];
+        assert_eq!(run(&surging, &nodes, &only_a_serves), (vec![], vec![]));
     }
 
     #[test]
