@@ -269,7 +269,8 @@ fn deadline_at(condition: &DeploymentCondition, seconds: i64) -> Option<Timestam
 pub(super) fn requeue_after(deployment: &Deployment, status: &DeploymentStatus, now: Timestamp) -> Option<Duration> {
     let seconds = progress_deadline(deployment)?;
     let condition = find(status, PROGRESSING)?;
-    if is_complete(deployment, status) || condition.reason.as_deref() == Some(TIMED_OUT) {
+    // A finished rollout has no deadline, even if a Pod has become unavailable since.
+    if is_complete(deployment, status) || matches!(condition.reason.as_deref(), Some(TIMED_OUT | NEW_SET_AVAILABLE)) {
         return None;
     }
     let remaining = deadline_at(condition, seconds)?.duration_since(now);

@@ -246,6 +246,17 @@ fn a_rollback_reuses_the_old_set_with_a_new_revision() {
 }
 
 #[test]
+fn a_finished_rollout_is_not_polled_when_pods_become_unavailable() {
+    let mut world = World::new(json!({"progressDeadlineSeconds": 10}));
+    world.settle();
+    world.advance(60);
+    let mut status = world.deployment.status.clone().unwrap();
+    status.available_replicas = Some(0);
+    assert_eq!(world.condition("Progressing"), cond("True", "NewReplicaSetAvailable"));
+    assert_eq!(super::conditions::requeue_after(&world.deployment, &status, world.now), None);
+}
+
+#[test]
 fn a_stuck_update_times_out_and_recovers() {
     let mut world = World::new(json!({"progressDeadlineSeconds": 10}));
     world.broken_image = "img:bad";
