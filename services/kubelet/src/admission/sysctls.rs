@@ -25,7 +25,7 @@ const SAFE: [(&str, (u32, u32)); 14] = [
     ("net.ipv4.tcp_notsent_lowat", (4, 6)),
 ];
 /// Sysctls of a namespace that have no prefix of their own.
-const NAMESPACED: [(&str, &str); 10] = [
+const NAMESPACED: [(&str, &str); 11] = [
     ("kernel.domainname", "UTS"),
     ("kernel.sem", "IPC"),
     ("kernel.shmall", "IPC"),
@@ -36,6 +36,7 @@ const NAMESPACED: [(&str, &str); 10] = [
     ("kernel.msgmax", "IPC"),
     ("kernel.msgmnb", "IPC"),
     ("kernel.msgmni", "IPC"),
+    ("kernel.msg", "IPC"),
 ];
 const MAX_NAME_LENGTH: usize = 253;
 
@@ -169,9 +170,11 @@ mod tests {
     fn safe_and_allowlisted_sysctls_are_admitted() {
         let allowed = ["kernel.msg*", "net.*"].map(str::to_owned);
         assert!(Allowlist::new("6.1.0", &["kernel.sem".to_owned()]).is_ok());
-        let list = Allowlist::new("6.1.0-18-amd64", &allowed[1..]).unwrap();
+        let list = Allowlist::new("6.1.0-18-amd64", &allowed).unwrap();
         let empty_spec = || serde_json::json!({});
-        for good in ["kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net/ipv4/tcp_rmem", "net.a.b"] {
+        for good in
+            ["kernel.shm_rmid_forced", "net.ipv4.ip_local_port_range", "net/ipv4/tcp_rmem", "net.a.b", "kernel.msgmax"]
+        {
             assert_eq!(rejection_message(&list, empty_spec(), good), None, "{good}");
         }
         let only_safe = Allowlist::new("6.1.0", &[]).unwrap();
