@@ -71,11 +71,17 @@ pub fn groups_policy(pod: &Pod) -> pb::SupplementalGroupsPolicy {
     }
 }
 
-/// Whether any container of the Pod is privileged.
+/// Whether any container of the Pod is privileged. Ephemeral ones count: the runtime checks the sandbox configuration
+/// that comes with each new container.
 pub fn has_privileged(pod: &Pod) -> bool {
     let is_privileged =
         |container: &Container| container.security_context.as_ref().and_then(|c| c.privileged) == Some(true);
-    spec(pod).containers.iter().chain(view::init_containers(pod)).any(is_privileged)
+    spec(pod)
+        .containers
+        .iter()
+        .chain(view::init_containers(pod))
+        .chain(&view::ephemeral_containers(pod))
+        .any(is_privileged)
 }
 
 fn seccomp(profile: Option<&SeccompProfile>, root: &Path) -> pb::SecurityProfile {
@@ -321,6 +327,18 @@ mod tests {
         assert_eq!(applied.localhost_ref, "k8s-deny");
         let none = context_for(&pod(serde_json::json!({}), serde_json::json!({})), &ImageUser::default()).unwrap();
         assert_eq!(none.apparmor, None);
+    }
+
+    // Expected: upstream's `HasPrivilegedContainer`.
+    #[test]
+    fn a_privileged_container_of_any_role_counts() {
+        for role in ["containers", "initContainers", "ephemeralContainers"] {
+            for privileged in [false, true] {
+                let mut pod = serde_json::json!({"spec": {"containers": []}});
+                pod["spec"][role] = serde_json::json!([{"name": "c", "securityContext": {"privileged": privileged}}]);
+                assert_eq!(has_privileged(&serde_json::from_value(pod).unwrap()), privileged, "{role}");
+            }
+        }
     }
 
     #[test]
