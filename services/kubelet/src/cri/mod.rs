@@ -155,7 +155,8 @@ impl Cri {
 
     /// The runtime's cgroup driver, if it reports one (containerd 2, CRI-O 1.28).
     pub async fn cgroup_driver(&self) -> Option<pb::CgroupDriver> {
-        let response = self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await.ok()?.into_inner();
+        let call = async { self.services.runtime().runtime_config(pb::RuntimeConfigRequest {}).await };
+        let response = tokio::time::timeout(CALL_TIMEOUT, call).await.ok()?.ok()?.into_inner();
         Some(response.linux?.cgroup_driver())
     }
 

@@ -1,5 +1,5 @@
-//! Labels and annotations by which sandboxes and containers are recognised. They are upstream's, so that crictl shows
-//! Pod names and one kubelet can adopt the containers that another one started.
+//! Labels and annotations by which sandboxes and containers are recognised. The keys are upstream's, so that
+//! crictl shows Pod names. The container hash is not, so a container that upstream's kubelet started is recreated.
 
 use k8s_openapi::api::core::v1::{Container, ContainerPort, LifecycleHandler, Pod};
 use std::collections::HashMap;

@@ -49,6 +49,7 @@ impl Registration {
         self.events.node(false, "Starting", "Starting kubelet.".to_owned());
         let mut last: Option<(NodeStatus, Instant)> = None;
         let mut registered = false;
+        let mut runtime_ready_since = None;
         let mut backoff = Backoff::new(Duration::from_millis(100), self.config.status_frequency);
         // Waiting briefly for the runtime's first status avoids registering as NotReady.
         let first = self.runtime.wait_for(|condition| condition.runtime.is_ok() && condition.network.is_ok());
@@ -70,14 +71,15 @@ impl Registration {
             let stored = stored.unwrap_or_default();
             let previous = stored.conditions.unwrap_or_default();
             let pressure = *self.pressure.borrow_and_update();
+            runtime_ready_since = condition.runtime.is_ok().then(|| runtime_ready_since.unwrap_or_else(Instant::now));
             let mut status = status::generate(Inputs {
                 config: &self.config,
                 machine: &self.machine,
                 port: self.port,
                 runtime: &condition,
                 identity: self.cri.identity(),
-                last_relist: last_relist
-                    .or_else(|| registered.then(Instant::now).filter(|_| condition.runtime.is_ok())),
+                // A runtime that has just become ready has not been relisted yet, so the threshold counts from then.
+                last_relist: last_relist.or(runtime_ready_since.filter(|_| registered)),
                 images: status::images(&self.cri, self.config.status_max_images).await,
                 pressure,
                 previous: &previous,
