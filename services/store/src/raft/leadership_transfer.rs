@@ -22,7 +22,8 @@ struct TransferGuard<'a>(&'a Node);
 impl<'a> TransferGuard<'a> {
     fn begin(node: &'a Node) -> Option<Self> {
         let in_progress = node.0.transferring_leadership.swap(true, Ordering::SeqCst);
-        (!in_progress).then_some(Self(node))
+        // A guard that was created and dropped here would end the other transfer.
+        if in_progress { None } else { Some(Self(node)) }
     }
 }
 
@@ -87,5 +88,22 @@ impl Node {
     /// Whether this member is transferring leadership and accepts no requests.
     pub(super) fn is_transferring_leadership(&self) -> bool {
         self.0.transferring_leadership.load(Ordering::SeqCst)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::single_member;
+
+    #[tokio::test]
+    async fn a_rejected_transfer_does_not_end_the_running_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = single_member(dir.path()).await;
+        let running = TransferGuard::begin(&node).unwrap();
+        assert!(TransferGuard::begin(&node).is_none());
+        assert!(TransferGuard::begin(&node).is_none(), "the first transfer is still running");
+        drop(running);
+        assert!(TransferGuard::begin(&node).is_some());
     }
 }
