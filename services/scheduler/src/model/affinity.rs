@@ -230,6 +230,12 @@ impl PodTerm {
             && (self.namespaces.contains(pod.namespace()) || self.namespace_selector.matches(labels()))
     }
 
+    /// Whether the term selects the Pod, assuming that its namespace selector matches if it has one.
+    pub(crate) fn may_select(&self, pod: &PodInfo) -> bool {
+        self.selector.matches(pod.labels())
+            && (self.namespaces.contains(pod.namespace()) || self.has_namespace_selector())
+    }
+
     pub(crate) fn selector(&self) -> &Selector {
         &self.selector
     }

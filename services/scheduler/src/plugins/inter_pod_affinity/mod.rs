@@ -9,7 +9,7 @@ use crate::framework::{Filter, Prepared, SchedulingInput, Score, Scorer};
 use crate::hints::ClusterEvent;
 use crate::model::affinity::{DeclaredTerm, PodTerm};
 use crate::model::{NodeInfo, PodInfo};
-use crate::snapshot::{DomainCounts, Namespaces, Partition, PodQuery, Snapshot};
+use crate::snapshot::{DomainCounts, Partition, PodQuery, Snapshot};
 
 /// Places a Pod by inter-Pod affinity and anti-affinity.
 pub(crate) struct InterPodAffinity;
@@ -29,12 +29,9 @@ impl Filter for InterPodAffinity {
     /// Namespace labels are not available here, so a term with a namespace selector is assumed to match.
     fn helps(&self, pod: &PodInfo, event: &ClusterEvent) -> bool {
         let affinity = &pod.pod_affinity;
-        let no_namespaces = Namespaces::new();
-        let matches_all = |terms: &[PodTerm], other: &PodInfo| {
-            !terms.is_empty() && terms.iter().all(|t| t.selects(other, &no_namespaces))
-        };
-        let matches_any =
-            |terms: &[PodTerm], other: &PodInfo| terms.iter().any(|term| term.selects(other, &no_namespaces));
+        let matches_all =
+            |terms: &[PodTerm], other: &PodInfo| !terms.is_empty() && terms.iter().all(|t| t.may_select(other));
+        let matches_any = |terms: &[PodTerm], other: &PodInfo| terms.iter().any(|term| term.may_select(other));
         match event {
             ClusterEvent::PodBound(other) => matches_all(&affinity.required, other),
             ClusterEvent::PodGone { pod: other, .. } => {

@@ -49,6 +49,20 @@ fn anti_affinity_is_symmetric() {
 }
 
 #[test]
+fn a_pod_in_a_selected_namespace_requeues() {
+    let bound = |name| app("1", name).on("a").set(&["metadata", "namespace"], "other".into()).info();
+    let requeues = |term, name| {
+        let pending = required(app("p", "web"), "podAffinity", term).info();
+        InterPodAffinity.helps(&pending, &ClusterEvent::PodBound(bound(name)))
+    };
+    let mut selecting = term("db", "zone");
+    selecting["namespaceSelector"] = json!({"matchLabels": {"team": "a"}});
+    assert!(requeues(selecting.clone(), "db"));
+    assert!(!requeues(selecting, "cache"));
+    assert!(!requeues(term("db", "zone"), "db"), "without a selector, only the Pod's own namespace counts");
+}
+
+#[test]
 fn namespaces_are_named_or_selected() {
     let mut cache = crate::cache::Cache::default();
     nodes().into_iter().for_each(|node| cache.set_node(node.build()));
