@@ -163,7 +163,9 @@ impl HtmlRewriter {
                 Some(element) => match find_end_tag(element, rest) {
                     Some(end) => {
                         self.raw_text_element = None;
-                        end
+                        out.extend_from_slice(&rest[..end]);
+                        rest = &rest[end..];
+                        continue;
                     }
                     // The input may end with part of the end tag.
                     None => rest.len().saturating_sub(element.len() + 1),
@@ -313,6 +315,12 @@ mod tests {
             assert_eq!(rewrite_chunked(size), unchunked, "in chunks of {size}");
         }
         unchunked
+    }
+
+    #[test]
+    fn links_after_empty_scripts_are_rewritten() {
+        let scripts = |path: &str| format!(r#"<script src="{path}"></script>"#).repeat(5);
+        assert_eq!(rewrite(&scripts("/a.js")), scripts("/proxy/a.js"));
     }
 
     /// Based on upstream's `TestProxyTransport`.

@@ -254,7 +254,8 @@ fn copy_headers<B>(from: &HeaderMap, to: &mut HttpResponse<B>) {
 
 /// Rewrites a backend's redirect or link to go through the proxy, if it would bypass it.
 fn rewrite_url(target: &str, backend: &str, host: &str, prefix: &str) -> Option<String> {
-    let host_start = target.find("//").filter(|at| *at == 0 || target[..*at].ends_with(':')).map_or(0, |at| at + 2);
+    let is_scheme = |text: &str| text.ends_with(':') && !text.contains(['/', '?', '#']);
+    let host_start = target.find("//").filter(|at| *at == 0 || is_scheme(&target[..*at])).map_or(0, |at| at + 2);
     let end = target[host_start..].find(['/', '?', '#']).map_or(target.len(), |at| host_start + at);
     let target_host = if host_start == 0 { "" } else { &target[host_start..end] };
     let (origin, path) = if host_start == 0 { ("", target) } else { target.split_at(end) };
@@ -279,6 +280,8 @@ mod tests {
     fn redirects_stay_behind_the_proxy() {
         let rewrite = |target: &str| rewrite_url(target, "10.0.0.1:80", "api:6443", "/p/proxy");
         assert_eq!(rewrite("/login?a=b").unwrap(), "/p/proxy/login?a=b");
+        assert_eq!(rewrite("/login?next=http://x/").unwrap(), "/p/proxy/login?next=http://x/");
+        assert_eq!(rewrite("/login?next=https://api:6443/").unwrap(), "/p/proxy/login?next=https://api:6443/");
         assert_eq!(rewrite("http://10.0.0.1:80/login/").unwrap(), "/p/proxy/login/");
         assert_eq!(rewrite("https://api:6443/login").unwrap(), "https://api:6443/p/proxy/login");
         assert_eq!(rewrite("/p/proxy/login").unwrap(), "/p/proxy/login");
