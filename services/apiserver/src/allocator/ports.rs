@@ -92,13 +92,15 @@ pub(crate) fn allocated_ports(service: &Value) -> Vec<u16> {
     ports
 }
 
+const ALREADY_ALLOCATED: &str = "provided port is already allocated";
+
 impl Allocator {
     fn check_port(&self, port: u16) -> Result<(), String> {
         if !self.ports.contains(port) {
             let range = self.ports;
             return Err(format!("provided port is not in the valid range. The range of valid ports is {range}"));
         }
-        if self.port_in_use(port) { Err("provided port is already allocated".to_owned()) } else { Ok(()) }
+        if self.port_in_use(port) { Err(ALREADY_ALLOCATED.to_owned()) } else { Ok(()) }
     }
 
     /// Fills in the node ports that `service` lacks, and returns the new ones. `existing` are those it already had.
@@ -147,6 +149,9 @@ impl Allocator {
             let failed = |reason| {
                 Status::internal(format!("failed to allocate requested HealthCheck NodePort {port}: {reason}"))
             };
+            if allocated.contains(&port) {
+                return Err(failed(ALREADY_ALLOCATED.to_owned()));
+            }
             self.check_port(port).map_err(failed)?;
             return Ok(Some(port));
         }
