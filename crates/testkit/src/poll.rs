@@ -7,6 +7,7 @@ use anyhow::bail;
 /// The timeout for waits whose duration a test does not measure. It is generous, to allow for a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 /// The former name of [`TIMEOUT`].
+#[deprecated(note = "renamed to `TIMEOUT`")]
 pub const PATIENCE: Duration = TIMEOUT;
 
 /// The polling interval.

@@ -63,7 +63,7 @@ pub struct Args {
     pub(crate) cleanup: bool,
     /// Fields of the configuration file that are not supported.
     #[arg(skip)]
-    pub(crate) unread: Vec<String>,
+    pub(crate) unsupported_fields: Vec<String>,
 }
 
 impl Args {

@@ -25,8 +25,8 @@ const SELECTOR: &str = "!service.kubernetes.io/service-proxy-name,!service.kuber
 /// A flag is invalid, the proxy mode does not work on this host, or the health endpoint's address is in use.
 pub async fn run(args: Args, context: Context) -> anyhow::Result<()> {
     let (mode, options) = (args.mode()?, args.options()?);
-    if !args.unread.is_empty() {
-        tracing::warn!(fields = args.unread.join(", "), "ignoring unsupported configuration fields");
+    if !args.unsupported_fields.is_empty() {
+        tracing::warn!(fields = args.unsupported_fields.join(", "), "ignoring unsupported configuration fields");
     }
     mode.probe(&options).await?;
     if args.cleanup {

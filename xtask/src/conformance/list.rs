@@ -57,7 +57,7 @@ impl Test {
 pub(crate) fn all() -> anyhow::Result<Vec<Test>> {
     let file = paths::root().join("tests/conformance/tests.tsv");
     let text = fs::read_to_string(&file).with_context(|| file.display().to_string())?;
-    let parse = |parse: &str| Test::parse(parse).with_context(|| format!("{}: {parse}", file.display()));
+    let parse = |line: &str| Test::parse(line).with_context(|| format!("{}: {line}", file.display()));
     text.lines().skip(1).map(parse).collect()
 }
 

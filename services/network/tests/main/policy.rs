@@ -11,7 +11,7 @@ use trireme_client::Triggers;
 use trireme_netpol::{Labels, Pod, Policy};
 use trireme_network::policy::{Cluster, Enforcer};
 use trireme_testkit::netns::Namespace;
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 use crate::agent::{add_pod, agent, conflist, nodes, settings, sync};
 use crate::topology::{NEIGHBOUR, NODE_1, TestNetwork, serve};
@@ -206,11 +206,11 @@ fn established_connections_continue_and_udp_is_filtered() {
     fixture.enforce(&[ingress(&[json!({"from": [{"podSelector": app("near")}], "ports": [{"protocol": "UDP"}]})])]);
     assert_eq!(fixture.clients_can_reach(80), [false, false]);
     client.write_all(b"!").unwrap();
-    accepted.set_read_timeout(Some(PATIENCE)).unwrap();
+    accepted.set_read_timeout(Some(TIMEOUT)).unwrap();
     accepted.read_exact(&mut [0]).unwrap();
 
     let socket = fixture.server.netns.run(|| UdpSocket::bind("0.0.0.0:82").unwrap());
-    socket.set_read_timeout(Some(PATIENCE)).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     for sender in [&fixture.far, &fixture.near] {
         sender.netns.run(move || UdpSocket::bind("0.0.0.0:0").unwrap().send_to(b"!", (server, 82)).unwrap());
     }

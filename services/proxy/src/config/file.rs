@@ -86,7 +86,7 @@ impl Args {
         let unsupported = fields.filter(|(name, value)| {
             !KNOWN_FIELDS.contains(&name.as_str()) && !is_unset(value) && !is_implied(name, value)
         });
-        self.unread = unsupported.map(|(name, _)| name.clone()).collect();
+        self.unsupported_fields = unsupported.map(|(name, _)| name.clone()).collect();
         self.apply_file(file).map_err(invalid)?;
         Ok(self)
     }
@@ -239,7 +239,7 @@ winkernel:
     #[test]
     fn kubeadm_flags_and_file_are_accepted() {
         let args = args(KUBEADM).unwrap();
-        assert_eq!(args.unread, Vec::<String>::new());
+        assert_eq!(args.unsupported_fields, Vec::<String>::new());
         assert_eq!(args.node_name().unwrap(), "node1");
         assert_eq!(args.client.kubeconfig.as_deref(), Some(Path::new("/var/lib/kube-proxy/kubeconfig.conf")));
         assert_eq!(args.healthz_bind_address, "0.0.0.0:10256");
@@ -262,7 +262,7 @@ winkernel:
         let args = args(&nftables).unwrap();
         assert_eq!(args.options().unwrap().node_ports, NodePorts::Primary);
         assert_eq!(
-            (args.healthz_bind_address.as_str(), args.unread),
+            (args.healthz_bind_address.as_str(), args.unsupported_fields),
             ("127.0.0.1:10256", vec!["conntrack".to_owned()])
         );
     }
@@ -272,6 +272,6 @@ winkernel:
         let other = args(&KUBEADM.replace("kind: KubeProxyConfiguration", "kind: KubeletConfiguration"));
         assert!(other.unwrap_err().to_string().contains("KubeletConfiguration"));
         assert!(args(&KUBEADM.replace("mode: iptables", "mode: ipvs")).unwrap().options().is_err());
-        assert!(args("proxy-mode: nftables\n").unwrap().unread.is_empty());
+        assert!(args("proxy-mode: nftables\n").unwrap().unsupported_fields.is_empty());
     }
 }

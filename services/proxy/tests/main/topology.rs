@@ -4,7 +4,7 @@ use std::net::{Ipv4Addr, UdpSocket};
 use std::sync::Arc;
 
 use trireme_testkit::netns::Namespace;
-use trireme_testkit::poll::PATIENCE;
+use trireme_testkit::poll::TIMEOUT;
 
 /// The node's address on its Pod bridge.
 pub(crate) const GATEWAY: Ipv4Addr = Ipv4Addr::new(10, 244, 0, 1);
@@ -36,7 +36,7 @@ pub(crate) fn serve_udp(namespace: &Namespace, port: u16, name: &'static str) {
 pub(crate) fn udp(namespace: &Namespace, address: Ipv4Addr, port: u16) -> UdpSocket {
     namespace.run(move || {
         let socket = UdpSocket::bind("0.0.0.0:0").unwrap();
-        socket.set_read_timeout(Some(PATIENCE)).unwrap();
+        socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         socket.connect((address, port)).unwrap();
         socket
     })

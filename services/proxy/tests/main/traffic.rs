@@ -14,7 +14,7 @@ use trireme_proxy::actor::{SyncActor, SyncRules};
 use trireme_proxy::nft::{self, Monitor, MonitorEvent};
 use trireme_proxy::sync::{Progress, Stores, Syncer};
 use trireme_testkit::netns::{self, Namespace, fetch};
-use trireme_testkit::poll::{self, PATIENCE};
+use trireme_testkit::poll::{self, TIMEOUT};
 
 use crate::objects::{State, options};
 use crate::topology::{GATEWAY, NEIGHBOUR, NODE, TestNetwork, WITNESS_PORT, pod_ip, serve_tcp, serve_udp, udp};
@@ -35,8 +35,8 @@ macro_rules! in_both_modes {
 
 in_both_modes!(
     a_cluster_ip_reaches_exactly_the_current_endpoints,
-    node_ports_and_the_clients_address,
-    a_client_stays_with_its_endpoint,
+    node_ports_preserve_or_masquerade_the_source,
+    session_affinity_pins_a_client,
     udp_follows_the_endpoints,
     a_load_balancer_serves_only_its_source_ranges,
 );
@@ -181,7 +181,7 @@ fn a_cluster_ip_reaches_exactly_the_current_endpoints(mode: Mode) {
     let wait_for_traffic = || {
         let before = responses.load(Ordering::SeqCst);
         let more = || responses.load(Ordering::SeqCst).checked_sub(before + 50).context("too few responses");
-        poll::until("traffic", PATIENCE, more).unwrap();
+        poll::until("traffic", TIMEOUT, more).unwrap();
     };
     wait_for_traffic();
     proxy.sync(&state("", "TCP", &[1]));
@@ -203,7 +203,7 @@ fn a_cluster_ip_reaches_exactly_the_current_endpoints(mode: Mode) {
     assert!(is_unreachable(client));
 }
 
-fn node_ports_and_the_clients_address(mode: Mode) {
+fn node_ports_preserve_or_masquerade_the_source(mode: Mode) {
     let network = TestNetwork::new(2);
     let [server, client] = &network.pods[..] else { panic!("two pods") };
     let mut proxy = Proxy::new(&network, mode);
@@ -235,7 +235,7 @@ fn node_ports_and_the_clients_address(mode: Mode) {
     assert!(is_refused(network.neighbour.fetch(NODE, 30080)), "no endpoint anywhere");
 }
 
-fn a_client_stays_with_its_endpoint(mode: Mode) {
+fn session_affinity_pins_a_client(mode: Mode) {
     let network = TestNetwork::new(3);
     let [first, second, client] = &network.pods[..] else { panic!("three pods") };
     let mut proxy = Proxy::new(&network, mode);
@@ -352,7 +352,7 @@ fn foreign_changes_are_detected_and_reverted() {
             let mut monitor = Monitor::start("kube-proxy-test").unwrap();
             poll::holds("the monitor is subscribed", || node.has_nft_monitor().unwrap()).await.unwrap();
             nft::transaction(&format!("{tampering}\n")).await.unwrap();
-            tokio::time::timeout(PATIENCE, monitor.next()).await.unwrap()
+            tokio::time::timeout(TIMEOUT, monitor.next()).await.unwrap()
         });
         assert_eq!(seen, MonitorEvent::Transaction);
         assert!(!proxy.verify(), "{tampering}");
